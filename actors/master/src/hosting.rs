@@ -34,7 +34,6 @@ use crate::context::{MasterConfig, MasterContext};
 use crate::duties::holders::{SILENT_FOR, membership};
 use crate::duties::master_ip::Address;
 use crate::job_actor::JobActor;
-use crate::lu;
 use crate::requests::Requests;
 
 /// How long a host may need to apply what the master already has. The entry is on its way when it
@@ -152,7 +151,7 @@ fn hosted_path((job, attempt): Placement) -> ActorPath {
 pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeUuid> {
     let state = context.state();
     let placement = state.cluster.as_ref()?.settings.job_placement;
-    let may_go = || job.ops.iter().all(|op| lu::may_run_elsewhere(&op.input.op));
+    let may_go = || job.ops.iter().all(|op| gantry_ops::may_run_elsewhere(&op.input.op));
     if placement != JobPlacement::Spread || !may_go() {
         return None;
     }

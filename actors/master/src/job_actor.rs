@@ -43,7 +43,6 @@ use crate::context::MasterContext;
 use crate::expected::check_expected;
 use crate::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placement, TellHosted};
 use crate::lock_actor::LockActor;
-use crate::lu;
 use crate::requests::await_holder;
 
 /// Longest wait for locks. A job that has waited a week is forgotten by its owner; ending it frees
@@ -247,20 +246,20 @@ impl JobActor {
         match effect {
             JobEffect::Declare { stage, .. } => self.declare(stage, ctx),
             JobEffect::Want { .. } => {
-                let wanted = self.ask_unit(|op, state, _| lu::facts(op, state));
+                let wanted = self.ask_unit(|op, state, _| gantry_ops::facts(op, state));
                 self.feed(JobEvent::Wanted(wanted), ctx);
             }
             JobEffect::Check { facts, .. } => self.check(&facts, ctx),
             JobEffect::Decide { .. } => {
                 let next = self.ask_unit(|op, _, machine| match machine.plan() {
-                    Some(plan) => lu::next(op, plan, machine.steps()),
+                    Some(plan) => gantry_ops::next(op, plan, machine.steps()),
                     None => Err(Fault::new(FaultCode::InternalError, "there is no plan")),
                 });
                 self.feed(JobEvent::Next(next), ctx);
             }
             JobEffect::Replay { .. } => {
                 let replayed = self.ask_unit(|op, _, machine| match machine.plan() {
-                    Some(plan) => lu::replay(op, plan, machine.steps()),
+                    Some(plan) => gantry_ops::replay(op, plan, machine.steps()),
                     None => Err(Fault::new(FaultCode::InternalError, "there is no plan")),
                 });
                 self.feed(JobEvent::Replayed(replayed), ctx);
@@ -300,7 +299,7 @@ impl JobActor {
     fn declare(&mut self, stage: u32, ctx: &mut Context<Self>) {
         let declared = self.ask_unit(|op, state, _| {
             may_begin(state, self.id)?;
-            lu::locks(op, stage, state)
+            gantry_ops::locks(op, stage, state)
         });
         self.feed(JobEvent::Declared(declared), ctx);
     }
@@ -310,7 +309,7 @@ impl JobActor {
             if let Some(request) = machine.op() {
                 check_expected(&request.common, state)?;
             }
-            lu::check(op, state, facts)
+            gantry_ops::check(op, state, facts)
         });
         self.feed(JobEvent::Checked(checked), ctx);
     }
@@ -437,7 +436,7 @@ impl JobActor {
             let state = context.state();
             if state.cluster != asked_in.cluster || state.groups != asked_in.groups {
                 // Questions contain defaults, and no lock protects those.
-                let mut again = lu::facts(&op, &state).unwrap_or_default();
+                let mut again = gantry_ops::facts(&op, &state).unwrap_or_default();
                 again.retain(|(node, query)| facts.get(*node, query).is_none());
                 facts = gather_also(context.clone(), again, facts).await;
             }

@@ -15,8 +15,6 @@ pub mod hosting;
 mod job_actor;
 mod lock_actor;
 mod lock_waits;
-pub mod lu;
-mod merging;
 mod reign;
 mod requests;
 mod secrets;

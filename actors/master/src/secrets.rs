@@ -11,7 +11,6 @@ use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use crate::context::{MasterContext, SignError};
 use crate::data_key::{DataKeys, open_private, seal_private};
-use crate::lu;
 
 async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
     let name = match params {
@@ -164,7 +163,7 @@ pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fac
         found.is_signed =
             key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
     }
-    found.harmless_private = lu::harmless_private(&found.config);
+    found.harmless_private = gantry_ops::harmless_private(&found.config);
     if let Err(fault) = seal_private(context, &mut found.config.private).await {
         *fact = Fact::No { reason: fault.one_line() };
     }

@@ -17,6 +17,8 @@ use gantry_model::plan::ChangedObject;
 use gantry_model::rpc::facts::FactQuery;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::verify::{Checkup, Code, Finding, ObjectType, Verdict, VerdictPart};
+use gantry_ops::verify;
+use gantry_ops::verify::{Depth, Evidence, Examined, Work};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
@@ -24,7 +26,6 @@ use super::ClusterActor;
 use super::questions::is_looker;
 use crate::context::MasterContext;
 use crate::job_actor::gather_facts;
-use crate::lu::verify::{self, Depth, Evidence, Examined, Work};
 
 /// How often it is seen whether something has happened. Higher makes "first seen" less exact.
 const TICK: Duration = Duration::from_secs(5);

@@ -18,6 +18,7 @@ use gantry_model::messages::{
 use gantry_model::names::{NAME_BYTES_MAX, NodeName};
 use gantry_model::opcodes::{NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED};
 use gantry_model::units::Timestamp;
+use gantry_ops::{check_readd, check_terms};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::{RequestId, Role, hex};
 use sha2::{Digest, Sha256};
@@ -27,7 +28,6 @@ use super::ClusterActor;
 use super::level::check_joiner;
 use super::submit::no_priority;
 use crate::context::{CertificateSigner, MasterContext};
-use crate::lu::{check_readd, check_terms};
 
 /// Master candidates that a token names. With fewer it is lost with one machine. With more it gets
 /// longer, and ends more often: whenever one of them is removed or demoted.
@@ -253,7 +253,7 @@ impl ClusterActor {
         joiner: Joiner,
         ctx: &mut Context<Self>,
     ) {
-        if let Err(fault) = crate::lu::arguments(&op.clone().into()) {
+        if let Err(fault) = gantry_ops::arguments(&op.clone().into()) {
             return joiner.reply.send(Err(fault));
         }
         let secret_hash = op.secret_hash.clone();

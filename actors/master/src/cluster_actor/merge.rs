@@ -1,4 +1,4 @@
-//! Both sides of a merge of clusters (row C258). `crate::merging` decides what is added.
+//! Both sides of a merge of clusters (row C258). `gantry_ops::merge` decides what is added.
 
 use std::sync::Arc;
 
@@ -7,12 +7,13 @@ use gantry_model::config::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeReport, QueryHoldings};
+use gantry_ops::merge;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 use crate::context::MasterContext;
 use crate::data_key::{open_private, seal_private};
-use crate::{merging, secrets};
+use crate::secrets;
 
 impl Handler<QueryHoldings> for ClusterActor {
     fn handle(
@@ -23,7 +24,7 @@ impl Handler<QueryHoldings> for ClusterActor {
     ) {
         let context = self.context.clone();
         let holdings =
-            async move { merging::holdings(&with_open_secrets(&context).await?).map(Box::new) };
+            async move { merge::holdings(&with_open_secrets(&context).await?).map(Box::new) };
         ctx.spawn_then(holdings, |_, holdings, _| reply.send(holdings));
     }
 }
@@ -61,7 +62,7 @@ impl Handler<Merge> for ClusterActor {
             let state = with_open_secrets(&context).await?;
             let now = context.now();
             let is_dry = message.dry_run;
-            let plan = move || merging::plan(&state, &message, now);
+            let plan = move || merge::plan(&state, &message, now);
             let (report, mut deltas) =
                 turn.compute(&context, ("plan a merge", until), plan).await??;
             if !is_dry && report.conflicts.is_empty() {

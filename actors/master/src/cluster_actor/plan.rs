@@ -14,6 +14,7 @@ use gantry_model::params::HvOverrides;
 use gantry_model::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::steps::{Act, Step};
+use gantry_ops::projection;
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Snapshot;
 use tokio::time::Instant;
@@ -23,7 +24,6 @@ use super::questions::{Turn, is_looker};
 use super::submit::{check, complete_names};
 use crate::context::MasterContext;
 use crate::job_actor::{gather_also, gather_facts};
-use crate::lu::{self, foresight};
 
 /// Most stages in which an opcode asks for locks. The longest has three; a unit that never names
 /// the last one is a bug.
@@ -110,17 +110,19 @@ impl Planner<'_> {
         op: Arc<OpCode>,
         state: Arc<ClusterState>,
     ) -> Result<(OpPlan, ClusterState), Fault> {
-        let ask =
-            |op: &OpCode, state: &ClusterState| Ok((locks(op, state)?, lu::facts(op, state)?));
+        let ask = |op: &OpCode, state: &ClusterState| {
+            Ok((locks(op, state)?, gantry_ops::facts(op, state)?))
+        };
         let (locks, queries) = self.compute(&op, &state, ask).await?;
         let (foreseen, queries) = without_traces(queries);
         check_queries(&queries, &self.now, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
         facts.answers.extend(foreseen);
-        for _ in 0..lu::more_rounds(&op) {
+        for _ in 0..gantry_ops::more_rounds(&op) {
             let known = facts.clone();
-            let ask_more =
-                move |op: &OpCode, state: &ClusterState| Ok(lu::more_facts(op, state, &known));
+            let ask_more = move |op: &OpCode, state: &ClusterState| {
+                Ok(gantry_ops::more_facts(op, state, &known))
+            };
             let more = self.compute(&op, &state, ask_more).await?;
             check_queries(&more, &self.now, self.may_submit)?;
             facts = gather_also(self.context.clone(), more, facts).await;
@@ -146,8 +148,8 @@ fn decide(
     facts: &Facts,
     locks: Vec<Vec<PlannedLock>>,
 ) -> Result<(OpPlan, ClusterState), Fault> {
-    let record = lu::check(op, before, facts).map_err(as_prerequisite)?;
-    let steps = lu::course(op, &record)?;
+    let record = gantry_ops::check(op, before, facts).map_err(as_prerequisite)?;
+    let steps = gantry_ops::course(op, &record)?;
     // Which scripts there are is asked of many; those that have some are in the steps.
     let matters = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let asked = facts.answers.iter().filter(|(_, query, _)| matters(query));
@@ -156,7 +158,7 @@ fn decide(
     let nodes: BTreeSet<NodeUuid> = asked.chain(acted).collect();
     let mut after = before.clone();
     for step in &steps {
-        foresight::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
+        projection::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
     }
     let mut changes = before.differences(&after).map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
@@ -257,7 +259,7 @@ fn as_prerequisite(fault: Fault) -> Fault {
 fn locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>, Fault> {
     let mut stages = Vec::new();
     for number in 0..STAGES_MAX {
-        let stage = lu::locks(op, number, state)?;
+        let stage = gantry_ops::locks(op, number, state)?;
         let held = stage.changes.into_iter().filter_map(|(name, change)| match change {
             LockChange::Hold(mode) => Some(PlannedLock { name: state.name_of_lock(&name), mode }),
             LockChange::Release => None,

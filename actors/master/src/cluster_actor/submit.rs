@@ -22,7 +22,6 @@ use super::archive::from_history;
 use super::sealing::{check_given, seal};
 use crate::context::MasterContext;
 use crate::expected::check_expected;
-use crate::lu;
 
 /// How long a job that nobody was told of may still be asked for: longer than a client repeats its
 /// submission. Lower ends the job of a client that is about to ask again, higher lets one begin
@@ -202,7 +201,7 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
         _ => Err(fault),
     };
     for request in &mut job.ops {
-        crate::lu::firmware::add_disk(&mut request.op, state);
+        gantry_ops::steps::firmware::add_disk(&mut request.op, state);
         let named = request.op.named();
         for name in named.nodes {
             match state.find_node(name.as_str()) {
@@ -271,7 +270,7 @@ pub(super) fn check(job: &NewJob, level: u32) -> Result<(), Fault> {
                 "nodes are added by presenting a join token, not by submitting a job".into(),
             );
         }
-        lu::arguments(&request.op)?;
+        gantry_ops::arguments(&request.op)?;
     }
     Ok(())
 }

@@ -15,7 +15,6 @@ use gantry_runtime::Context;
 use tokio::time::Instant;
 
 use super::{JobActor, NODE_ANSWER};
-use crate::lu;
 
 /// How long a job waits for its locks before it hurries who may have them. Locks that are free come
 /// sooner; higher delays a kill for nothing.
@@ -36,7 +35,7 @@ impl JobActor {
         let system = self.context.system.clone();
         let stopped = self.machine.as_ref().and_then(|machine| {
             let request = machine.op().filter(|request| !request.common.dry_run)?;
-            let (name, timeout) = lu::stops_guest(&request.op)?;
+            let (name, timeout) = gantry_ops::stops_guest(&request.op)?;
             let state = self.context.state();
             let instance = state.instance_by_name(name)?;
             Some((instance.uuid, instance.nodes().collect::<Vec<NodeUuid>>(), timeout))

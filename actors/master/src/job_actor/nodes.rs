@@ -16,7 +16,7 @@ use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId}
 
 use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
-use crate::{lu, secrets};
+use crate::secrets;
 
 /// How long a node is waited for that is not connected, and down or given up. Lower would miss one
 /// that is just coming back over a slow line, higher makes all jobs wait that long for each that
@@ -58,7 +58,7 @@ impl JobActor {
         ctx.after(NOTICE_AFTER, move |actor, _| {
             let state = actor.context.state();
             let silent = asked.iter().filter(|node| is_silent(&actor.context, **node));
-            let nodes = lu::some_names(silent.map(|node| state.name_of_node(*node)));
+            let nodes = gantry_ops::some_names(silent.map(|node| state.name_of_node(*node)));
             actor.names_silent_nodes.set(true);
             actor.tell(JobNews::Waits(Some(WaitReason::Answers { nodes })));
         })
@@ -72,8 +72,8 @@ pub(crate) async fn gather_more(
     state: &ClusterState,
     mut facts: Facts,
 ) -> Facts {
-    for _ in 0..lu::more_rounds(op) {
-        let more = lu::more_facts(op, state, &facts);
+    for _ in 0..gantry_ops::more_rounds(op) {
+        let more = gantry_ops::more_facts(op, state, &facts);
         facts = gather_also(context.clone(), more, facts).await;
     }
     facts
@@ -217,7 +217,7 @@ pub(super) async fn rotate_key_for_authority(
         return Ok(());
     };
     let rotate = async {
-        lu::may_replace_authority(&context.state())?;
+        gantry_ops::may_replace_authority(&context.state())?;
         crate::cluster_key::rotate(context).await
     };
     let Err(fault) = rotate.await else { return Ok(()) };

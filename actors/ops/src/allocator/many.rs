@@ -1,0 +1,104 @@
+//! Choices for several instances at once (rows X156, X159, X160).
+//!
+//! The jobs that an allocator proposes are ignored: it only chooses nodes, and cannot make the
+//! cluster do anything else.
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::EvacuationMode;
+use gantry_placement::description::Description;
+use gantry_placement::evacuate::EvacuateMode;
+use gantry_placement::index::GroupIdx;
+use gantry_placement::request::{Answered, Request};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{BUILT_IN, Choice, Leaving, Wanted, answer, position};
+
+type Named<T> = BTreeMap<String, T>;
+
+/// The nodes for each instance, the primary one first, or why it has none.
+pub(crate) struct Places {
+    placed: Named<Vec<NodeName>>,
+    failed: Named<String>,
+}
+
+/// Why an instance has no nodes.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotPlaced {
+    /// The allocator has given this reason.
+    #[error("{reason}")]
+    RefusedByAllocator { reason: String },
+    #[error("the allocator found no place")]
+    NoReasonGiven,
+}
+
+impl Places {
+    pub(crate) fn of(&self, instance: &InstanceName) -> Result<&[NodeName], NotPlaced> {
+        let nodes = self.placed.get(instance.as_str()).filter(|nodes| !nodes.is_empty());
+        nodes.map(Vec::as_slice).ok_or_else(|| match self.failed.get(instance.as_str()) {
+            Some(reason) => NotPlaced::RefusedByAllocator { reason: reason.clone() },
+            None => NotPlaced::NoReasonGiven,
+        })
+    }
+}
+
+pub(super) fn request(leaving: &Leaving<'_>, description: &Description) -> Result<Request, Fault> {
+    let instances = leaving.instances.iter().map(|instance| position(description, instance));
+    let instances = instances.collect::<Result<_, _>>()?;
+    let Some(groups) = &leaving.groups else {
+        let mode = match leaving.mode {
+            EvacuationMode::PrimaryOnly => EvacuateMode::Primary,
+            EvacuationMode::SecondaryOnly => EvacuateMode::Secondary,
+            EvacuationMode::All => EvacuateMode::All,
+        };
+        return Ok(Request::NodeEvacuate { instances, mode });
+    };
+    let wanted: Vec<String> = groups.iter().map(ToString::to_string).collect();
+    let groups = description.groups.iter().enumerate().filter(|(_, it)| wanted.contains(&it.uuid));
+    Ok(Request::ChangeGroup { instances, groups: groups.map(|(at, _)| GroupIdx::of(at)).collect() })
+}
+
+impl Choice<'_> {
+    /// The answer to [`Wanted::Many`] or [`Wanted::Away`].
+    pub(crate) fn choose_all(&self) -> Result<Places, Fault> {
+        let answered = match self.allocator {
+            BUILT_IN => {
+                let answer = self.run_here()?;
+                let refusal = answer::refusal(BUILT_IN, &answer.info);
+                answer.success.then_some(answer.result).ok_or(refusal)?
+            }
+            program => self.read(&answer::result(program, self.answer()?)?).map_err(|error| {
+                let text = format!("iallocator '{program}' returned an invalid result: {error}");
+                Fault::new(FaultCode::EnvironmentError, text)
+            })?,
+        };
+        let (chosen, failed) = match answered {
+            Answered::Many(placed, failed) => (placed, failed),
+            Answered::Moved(moved, failed, _) => {
+                (moved.into_iter().map(|(name, _, nodes)| (name, nodes)).collect(), failed)
+            }
+            Answered::Nodes(_) | Answered::Node(_) => Default::default(),
+        };
+        let mut placed = Named::new();
+        for (name, nodes) in chosen {
+            placed
+                .insert(name, nodes.iter().map(|node| self.known(node)).collect::<Result<_, _>>()?);
+        }
+        Ok(Places { placed, failed: failed.into_iter().collect() })
+    }
+
+    fn read(&self, result: &Value) -> Result<Answered, serde_json::Error> {
+        Ok(match self.wanted {
+            // Of failed instances it only gives the names.
+            Wanted::Many(_) => Answered::Many(Vec::deserialize(&result[0])?, Vec::new()),
+            _ => {
+                let (moved, failed) =
+                    (Vec::deserialize(&result[0])?, Vec::deserialize(&result[1])?);
+                Answered::Moved(moved, failed, Vec::new())
+            }
+        })
+    }
+}

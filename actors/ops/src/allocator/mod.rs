@@ -1,0 +1,429 @@
+//! Who chooses the nodes that nobody has named (rows S36, S48, X150 to X163).
+//!
+//! [`BUILT_IN`] chooses as Ganeti's `hail` does: both are `gantry-placement`. Any other name is
+//! that of a program of the operator on the master, which is given all of the cluster in a document
+//! and answers with names. A unit finds out which nodes are fit before it asks, and checks
+//! what was chosen as if somebody had named it.
+//!
+//! Deliberately absent: running the program (a question to a node), and what is done with the
+//! nodes.
+
+mod answer;
+mod description;
+mod many;
+mod request;
+pub(super) mod risks;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{
+    Cluster, Defaults, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup, Ratio,
+};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{GroupUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::search_paths::is_program_name;
+use gantry_placement::allocate::AllocateOptions;
+use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
+use gantry_placement::description::Description;
+use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
+use gantry_placement::request::{Answer, Answered, NewInstance, Request, run};
+
+use self::description::{describe, new_instance};
+use super::last_stage;
+use crate::steps::guest;
+
+/// The allocator that is built in, and the default of a cluster that has set none.
+const BUILT_IN: &str = "hail";
+
+/// A ratio that no node reaches: a million for each of its processors or spindles.
+const NO_LIMIT: Ratio = Ratio(1_000_000_000);
+
+/// What a parameter of allocators is that was only said.
+const ON: &str = "True";
+/// One that was said not to be.
+const OFF: &str = "False";
+
+/// Whether it may be given instances.
+pub(super) fn takes_instances(node: &Node) -> bool {
+    !node.offline && !node.is_closed() && node.vm_capable
+}
+
+/// Those that may be given instances, by their names.
+pub(super) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
+    let mut nodes: Vec<&Arc<Node>> =
+        state.nodes.values().filter(|node| takes_instances(node)).collect();
+    nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    nodes
+}
+
+/// Those that are in the group of a new instance, and connected to its networks.
+pub(super) fn eligible<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+) -> Result<Vec<&'a Arc<Node>>, Fault> {
+    let wanted = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
+    let mut nodes = takers(state);
+    nodes.retain(|node| wanted.is_none_or(|group| group.uuid == node.group));
+    for name in op.nics.iter().filter_map(|nic| nic.own_network()) {
+        let network = state.find_network(name)?.uuid;
+        nodes.retain(|node| state.groups_on(network).any(|group| group.uuid == node.group));
+    }
+    Ok(nodes)
+}
+
+/// Asks all nodes what an allocator has to know of them.
+pub(super) fn node_queries(
+    named: Option<&String>,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let told = also_told(allocator(named, guest::cluster(state)?), state);
+    Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(told).collect())
+}
+
+/// What a program is told of nodes that get no new instances, and have some.
+pub(super) fn also_told(
+    allocator: &str,
+    state: &ClusterState,
+) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
+    let is_told = |node: &&Arc<Node>| node.is_closed() && !node.offline && node.vm_capable;
+    let nodes = state.nodes.values().filter(is_told);
+    let is_program = allocator != BUILT_IN;
+    nodes.filter(move |_| is_program).map(|node| (node.uuid, FactQuery::Node))
+}
+
+/// All nodes: which of them is chosen is known later. They are only added and removed under the big
+/// lock, so after a first stage it is certain which there are.
+pub(super) fn all_nodes(state: &ClusterState) -> LockStage {
+    last_stage(guest::node_locks(state.nodes.keys().copied()))
+}
+
+/// What remains once nodes are chosen for an instance: the others are free.
+pub(super) fn locks_of_chosen(
+    instance: &InstanceName,
+    nodes: impl Iterator<Item = NodeUuid>,
+) -> Vec<(LockName, LockMode)> {
+    let own =
+        [(LockName::bgl(), LockMode::Shared), (LockName::instance(instance), LockMode::Exclusive)];
+    own.into_iter().chain(guest::node_locks(nodes)).collect()
+}
+
+/// Ganeti's word for the default allocator of the cluster.
+const DEFAULT: &str = ".";
+
+/// Refuses an allocator beside nodes that are named, and a name that no program can have.
+pub(super) fn check_iallocator(
+    name: Option<&String>,
+    named_nodes: &[&Option<NodeName>],
+) -> Result<(), Fault> {
+    if name.is_some() && named_nodes.iter().any(|node| node.is_some()) {
+        let text = "iallocator and nodes are both given: an allocator chooses the nodes itself";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    check_name("iallocator", name.filter(|name| *name != DEFAULT))
+}
+
+/// Refuses a name that no program can have.
+pub(super) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault> {
+    match name.filter(|name| !is_program_name(name)) {
+        Some(name) => {
+            let text = format!("{field} {name:?} must be a program name without a path");
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The allocator that an opcode names, or the cluster's.
+pub(super) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
+    let named = named.filter(|name| *name != DEFAULT);
+    match named.unwrap_or(&cluster.settings.default_iallocator).as_str() {
+        "" => BUILT_IN,
+        name => name,
+    }
+}
+
+/// What a program is asked, if one is to choose: only then is it found out what there is to choose
+/// from. Where something is wrong with that it is asked nothing, and whoever decides says why.
+pub(super) fn question<'a>(
+    named: Option<&String>,
+    state: &ClusterState,
+    choice: impl FnOnce() -> Result<Choice<'a>, Fault>,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let cluster = state.cluster.as_ref();
+    let is_program = cluster.is_some_and(|cluster| allocator(named, cluster) != BUILT_IN);
+    let choice = is_program.then(choice).and_then(Result::ok);
+    choice.and_then(|choice| choice.question()).into_iter().collect()
+}
+
+/// What nodes are wanted for.
+pub(super) enum Wanted<'a> {
+    /// A new instance.
+    New(&'a InstanceCreate),
+    /// An instance that is to leave a node: its secondary one if it has one, or else its primary.
+    Other(&'a Instance),
+    /// Several new instances.
+    Many(&'a [InstanceCreate]),
+    /// Instances that leave their primary nodes.
+    Away(Leaving<'a>),
+}
+
+/// Instances that are evacuated together.
+pub(super) struct Leaving<'a> {
+    pub(super) instances: Vec<&'a Instance>,
+    /// Which of their nodes they leave, if they stay in their group.
+    pub(super) mode: EvacuationMode,
+    /// Where they may go; `None` is other nodes of their own group.
+    pub(super) groups: Option<Vec<GroupUuid>>,
+    /// Whether the ratios of the policy may be exceeded.
+    pub(super) ignore_ratios: bool,
+}
+
+fn n_nodes(op: &InstanceCreate) -> usize {
+    if op.disk_template.is_mirrored() { 2 } else { 1 }
+}
+
+/// A choice that is to be made.
+pub(super) struct Choice<'a> {
+    pub(super) allocator: &'a str,
+    pub(super) state: &'a ClusterState,
+    pub(super) cluster: &'a Cluster,
+    /// With the resources of all nodes that take instances.
+    pub(super) facts: &'a Facts,
+    pub(super) wanted: Wanted<'a>,
+    /// Names of the nodes that are fit for it; at least one.
+    pub(super) fit: Vec<String>,
+}
+
+impl Choice<'_> {
+    /// The policy that this choice has to keep. One that is to be ignored is shown without limits,
+    /// because allocators know no other way. So it is for an instance that exists: a ratio must not
+    /// keep it from leaving a dead node.
+    fn policy(&self, group: Option<&NodeGroup>) -> InstancePolicy {
+        let applies = match &self.wanted {
+            Wanted::New(op) => !op.ignore_ipolicy,
+            Wanted::Many(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
+            Wanted::Away(leaving) => !leaving.ignore_ratios,
+            Wanted::Other(_) => false,
+        };
+        match applies {
+            true => Defaults { cluster: self.cluster, group }.policy(),
+            false => InstancePolicy {
+                vcpu_ratio: NO_LIMIT,
+                spindle_ratio: NO_LIMIT,
+                std: self.cluster.policy.std,
+                ..InstancePolicy::without_bounds(DiskTemplate::ALL.to_vec())
+            },
+        }
+    }
+
+    fn group_name(&self, op: &InstanceCreate) -> Option<String> {
+        Some(self.state.find_group(op.group_name.as_ref()?).ok()?.name.to_string())
+    }
+
+    /// The fit nodes to which one of several new instances may go.
+    fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
+        let fit: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
+        let nodes = eligible(op, self.state).unwrap_or_default();
+        let names = nodes.into_iter().map(|node| node.name.as_str());
+        names.filter(|name| fit.contains(name)).map(str::to_owned).collect()
+    }
+
+    /// The groups with only one usable node. Nothing can take its instances over, so there is no
+    /// point in checking whether something could.
+    fn lone_groups(&self) -> Vec<GroupIdx> {
+        let mut sizes = BTreeMap::<GroupUuid, usize>::new();
+        takers(self.state).iter().for_each(|node| *sizes.entry(node.group).or_default() += 1);
+        let is_lone = |group: &GroupUuid| sizes.get(group) == Some(&1);
+        let groups = self.state.groups.keys().enumerate();
+        groups.filter(|(_, group)| is_lone(group)).map(|(at, _)| GroupIdx::of(at)).collect()
+    }
+
+    /// The document that a program is given.
+    pub(super) fn input(&self) -> String {
+        request::document(self).to_string()
+    }
+
+    /// The allocator's answer as it is, whatever it says.
+    pub(super) fn output(&self) -> Result<String, Fault> {
+        match self.allocator {
+            BUILT_IN => Ok(serde_json::json!(self.run_here()?).to_string()),
+            _ => self.answer().map(str::to_owned),
+        }
+    }
+
+    /// The question to the program.
+    fn question(&self) -> Option<(NodeUuid, FactQuery)> {
+        let query = FactQuery::Allocator {
+            program: self.allocator.to_owned(),
+            options: program_options(self.cluster),
+            request: self.input(),
+        };
+        Some((self.state.master?, query))
+    }
+
+    /// The nodes, the primary one first.
+    pub(super) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
+        let n_wanted = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
+        let chosen = match self.allocator {
+            BUILT_IN => self.choose_here()?,
+            _ => answer::read(self.allocator, self.answer()?, n_wanted)?,
+        };
+        chosen.iter().map(|name| self.known(name)).collect()
+    }
+
+    fn known(&self, name: &str) -> Result<NodeName, Fault> {
+        let node = NodeName::new(name).ok().and_then(|name| self.state.node_by_name(&name));
+        node.map(|node| node.name.clone()).ok_or_else(|| {
+            let text = format!(
+                "iallocator '{}' has chosen node '{name}', which is not in the cluster",
+                self.allocator
+            );
+            Fault::new(FaultCode::EnvironmentError, text)
+        })
+    }
+
+    /// What was chosen, in Ganeti's words, with the prefix that its lines of this kind have.
+    pub(super) fn says(&self, instance: &InstanceName, chosen: &[NodeName]) -> String {
+        let nodes: Vec<&str> = chosen.iter().map(NodeName::as_str).collect();
+        format!(
+            " - INFO: Selected nodes for instance {instance} via iallocator {}: {}",
+            self.allocator,
+            nodes.join(", ")
+        )
+    }
+
+    fn answer(&self) -> Result<&str, Fault> {
+        let mut answers = self.facts.answers.iter();
+        let asked = answers.find(|(_, query, _)| matches!(query, FactQuery::Allocator { .. }));
+        let reason = match asked.map(|(_, _, fact)| fact) {
+            Some(Fact::Allocator { answer }) => return Ok(answer),
+            Some(Fact::No { reason } | Fact::Unreachable { reason }) => reason.as_str(),
+            Some(_) => "unexpected answer from the master",
+            None => "there is no master to ask",
+        };
+        let text = format!("Failure while running the iallocator script: {reason}");
+        Err(Fault::new(FaultCode::EnvironmentError, text))
+    }
+
+    fn choose_here(&self) -> Result<Vec<String>, Fault> {
+        let answer = self.run_here()?;
+        match answer.result {
+            Answered::Nodes(names) if answer.success => Ok(names),
+            _ => Err(answer::refusal(BUILT_IN, &answer.info)),
+        }
+    }
+
+    fn run_here(&self) -> Result<Answer, Fault> {
+        let policy = |group: Option<&NodeGroup>| self.policy(group);
+        let info_of = |node| self.facts.answer(node, &Question::node());
+        let mut description = describe(self.cluster, self.state, &info_of, &policy);
+        let wanted = self.request(&mut description)?;
+        let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
+        let options = options(self.cluster, n_online > 1)?;
+        let options = AllocateOptions { unchecked_groups: self.lone_groups(), ..options };
+        let mut prepared = Prepared::new(description, &Preparation::default()).map_err(|why| {
+            Fault::from_error(FaultCode::InternalError, "describe the cluster", &why)
+        })?;
+        let mut layout = Layout::reported(&prepared, Rules::default());
+        Ok(run(&mut prepared, &mut layout, &wanted, &options))
+    }
+
+    fn described(&self, op: &InstanceCreate, fit: Vec<String>) -> NewInstance {
+        let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
+        let disks = op.disks.iter().filter(|disk| !disk.is_firmware());
+        let sizes = disks.map(|disk| (disk.size, disk.spindles));
+        NewInstance {
+            instance: new_instance(
+                self.cluster,
+                instance_name,
+                beparams,
+                sizes,
+                *disk_template,
+                tags,
+            ),
+            n_nodes: n_nodes(op),
+            group: self.group_name(op),
+            restrict_to: Some(fit),
+        }
+    }
+
+    fn request(&self, description: &mut Description) -> Result<Request, Fault> {
+        match &self.wanted {
+            Wanted::New(op) => {
+                Ok(Request::Allocate(Box::new(self.described(op, self.fit.clone()))))
+            }
+            Wanted::Many(ops) => {
+                let all = ops.iter().map(|op| self.described(op, self.fit_for(op)));
+                Ok(Request::MultiAllocate(all.collect()))
+            }
+            Wanted::Away(leaving) => many::request(leaving, description),
+            Wanted::Other(instance) => {
+                let idx = position(description, instance)?;
+                let described = description.instance(idx);
+                let (primary, from) =
+                    (described.primary, described.secondary.unwrap_or(described.primary));
+                // There is no other way to say that they are not fit.
+                for (at, node) in description.nodes.iter_mut().enumerate() {
+                    let is_own = [primary, from].contains(&NodeIdx::of(at));
+                    node.is_offline |= !is_own && !self.fit.contains(&node.name);
+                }
+                Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
+            }
+        }
+    }
+}
+
+/// The instances of a description are sorted by name.
+fn position(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
+    let name = instance.name.as_str();
+    let found = description.instances.binary_search_by(|one| one.name.as_str().cmp(name));
+    found.map(InstanceIdx::of).map_err(|_| {
+        Fault::new(FaultCode::InternalError, format!("instance {name} is not in the description"))
+    })
+}
+
+/// Parameters as a program gets them.
+fn program_options(cluster: &Cluster) -> Vec<String> {
+    let set = cluster.settings.default_iallocator_params.iter();
+    let option = |(name, value): (&String, &String)| match value.as_str() {
+        ON => Some(format!("--{name}")),
+        OFF => None,
+        value => Some(format!("--{name}={value}")),
+    };
+    set.filter_map(option).collect()
+}
+
+/// How the built-in one chooses, as the cluster's parameters say if they are meant for it.
+fn options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, Fault> {
+    let mut options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
+    let is_default = allocator(None, cluster) == BUILT_IN;
+    let set = cluster.settings.default_iallocator_params.iter().filter(|_| is_default);
+    for (name, value) in set {
+        let is_on = value != OFF;
+        match name.as_str() {
+            "no-capacity-checks" => options.capacity_checks &= !is_on,
+            "ignore-soft-errors" => options.ignore_soft_errors = is_on,
+            // Nothing says yet what instances use.
+            "ignore-dynu" => {}
+            _ => {
+                let text = format!(
+                    "iallocator '{BUILT_IN}' has no parameter '{name}', which the cluster has set \
+                     for allocators; it supports no-capacity-checks, ignore-soft-errors and \
+                     ignore-dynu"
+                );
+                return Err(Fault::new(FaultCode::WrongState, text));
+            }
+        }
+    }
+    Ok(options)
+}
+
+#[cfg(test)]
+mod tests;

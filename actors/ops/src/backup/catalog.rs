@@ -1,0 +1,63 @@
+//! OP_BACKUP_CATALOG.
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::BackupInfo;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::BackupCatalog;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+
+use crate::repository::{find, none_of};
+use crate::{LogicalUnit, master, need, one_stage};
+
+impl LogicalUnit for BackupCatalog {
+    type Plan = Vec<BackupInfo>;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let question = Question::catalog(repository, self.instance_name.clone());
+        Ok(vec![(master(state)?.uuid, question.into())])
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let question = Question::catalog(repository, self.instance_name.clone());
+        let mut rows = need(facts, master(state)?, &question)?.clone();
+        // Every rule keeps the latest backup.
+        let Some(name) = &self.instance_name else { return Ok(rows) };
+        let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
+        let kept_of = |series: &u64| {
+            repository.keep.kept(rows.iter().filter(|it| it.series == *series).map(|it| it.id))
+        };
+        let kept: BTreeSet<_> = series.iter().flat_map(kept_of).collect();
+        let spared: BTreeSet<_> = rows
+            .iter()
+            .filter(|row| row.is_damaged && kept.contains(&row.id))
+            .map(|row| row.series)
+            .collect();
+        for row in &mut rows {
+            row.is_expired = !kept.contains(&row.id) && !spared.contains(&row.series);
+        }
+        if rows.is_empty() {
+            return Err(none_of(name));
+        }
+        Ok(rows)
+    }
+
+    fn steps(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.clone())
+    }
+}

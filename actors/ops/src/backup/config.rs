@@ -1,0 +1,461 @@
+//! An instance as the `config.ini` of an export, and back (X204, S77).
+//!
+//! Ganeti refuses parameters that it does not know. So hypervisor parameters that nobody has
+//! changed, which include all new ones of Gantry, are in a section that Ganeti ignores.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::exports::section::{
+    BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
+};
+use gantry_model::config::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
+use gantry_model::config::images::image_of;
+use gantry_model::config::{
+    Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
+};
+use gantry_model::errors::Fault;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{
+    CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest, PARAMETER_DEFAULT,
+};
+use gantry_model::params::{
+    BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
+};
+use gantry_model::units::{MiB, Timestamp};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::steps::{firmware, guest};
+use crate::{some_names, wrong_input};
+
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "None".to_owned(), |value| value.to_string())
+}
+
+/// As the fields of these names in `OP_BACKUP_EXPORT` say.
+#[derive(Clone, Copy)]
+pub(super) struct Contents {
+    pub(super) raw: bool,
+    pub(super) include_private: bool,
+}
+
+pub(super) fn of_instance(
+    contents: Contents,
+    state: &ClusterState,
+    instance: &Instance,
+    now: Timestamp,
+) -> Result<ExportConfig, Fault> {
+    let (cluster, mut config) = (guest::cluster(state)?, ExportConfig::default());
+    config.set(EXPORT, "version", 0);
+    config.set(EXPORT, "timestamp", now.0 / 1_000_000);
+    config.set(EXPORT, "id", now.0);
+    config.set(EXPORT, "source", instance.primary);
+    config.set(EXPORT, "compression", "none");
+    config.set(EXPORT, OS, RAW_OS);
+    let is_raw = contents.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
+    config.set(EXPORT, if is_raw { LABEL } else { OS }, &instance.os);
+    let beparams = instance.beparams.over(&cluster.beparams);
+    config.set(INSTANCE, "name", &instance.name);
+    config.set(INSTANCE, "disk_template", instance.disk_template.rules().in_ganeti);
+    config.set(INSTANCE, "hypervisor", instance.hypervisor());
+    config.set(INSTANCE, "tags", instance.tags.join(" "));
+    config.set(INSTANCE, "maxmem", beparams.maxmem);
+    config.set(INSTANCE, "minmem", beparams.minmem);
+    config.set(INSTANCE, "memory", beparams.maxmem);
+    config.set(INSTANCE, "vcpus", beparams.vcpus);
+    beparams.rows().into_iter().for_each(|(name, value)| config.set(BACKEND, name, value));
+    let hvparams = cluster.hvparams_of(instance);
+    for spec in instance.hypervisor().specs().iter().filter(|it| !CLUSTER_ONLY.contains(&it.name)) {
+        let Some(value) = hvparams.get(spec.name) else { continue };
+        let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
+        config.set(if is_unchanged { UNCHANGED } else { HYPERVISOR }, spec.name, value.to_text());
+        // With Ganeti's default, the guest would boot a kernel of the node.
+        if (instance.hypervisor(), spec.name) == (HypervisorKind::Kvm, "kernel_path") {
+            config.set(HYPERVISOR, spec.name, value.to_text());
+        }
+    }
+    for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
+        // The cluster may have a public default for a private parameter.
+        if !instance.osparams_private.contains(&name) {
+            config.set(OS, name, value);
+        }
+    }
+    if contents.include_private {
+        config.private = instance.osparams_private.clone();
+    }
+    add_devices(&mut config, state, instance).map(|()| config)
+}
+
+fn add_devices(
+    config: &mut ExportConfig,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let defaults = guest::defaults(state, instance.primary)?;
+    config.set(INSTANCE, "nic_count", instance.nics.len());
+    for (index, nic) in instance.nics.iter().enumerate() {
+        let network = nic.network.and_then(|network| state.networks.get(&network));
+        let params = defaults.nic_parameters(nic);
+        for (key, value) in [
+            ("mac", nic.mac.clone()),
+            ("ip", or_none(nic.ip)),
+            ("name", or_none(nic.name.as_ref())),
+            // Another cluster does not know its UUID.
+            ("network", or_none(network.map(|network| &network.name))),
+            ("mode", params.mode.to_string()),
+            ("link", params.link),
+            ("vlan", params.vlan),
+        ] {
+            config.set(INSTANCE, format!("nic{index}_{key}"), value);
+        }
+    }
+    config.set(INSTANCE, "disk_count", instance.disks.len());
+    for (index, disk) in instance.disks.iter().enumerate() {
+        for (key, value) in [
+            ("ivname", format!("disk/{index}")),
+            ("dump", disk.uuid.to_string()),
+            ("origin", disk.lasting_id().to_string()),
+            ("size", disk.size.0.to_string()),
+            ("name", or_none(disk.name.as_ref())),
+            ("mode", disk.mode.as_str().to_owned()),
+        ] {
+            config.set(INSTANCE, format!("disk{index}_{key}"), value);
+        }
+    }
+    Ok(())
+}
+
+/// What an export adds to an import.
+pub(crate) struct Filled {
+    /// With `os_type` only if its scripts restore the disks.
+    pub(crate) op: InstanceCreate,
+    pub(crate) os: String,
+    pub(crate) old_name: String,
+    /// For each disk of `op`: the file that it gets, if any.
+    pub(crate) dumps: Vec<Option<String>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+fn invalid(key: &str, value: &str) -> Fault {
+    let problem =
+        if value.is_empty() { "is missing".to_owned() } else { format!("cannot be {value:?}") };
+    wrong_input(format!("config.ini of the export: {key} {problem}"))
+}
+
+/// A value of the section `instance`, as an opcode would have it in a string.
+pub(super) fn read<T: DeserializeOwned>(
+    config: &ExportConfig,
+    key: &str,
+) -> Result<Option<T>, Fault> {
+    let read = |text| T::deserialize(json!(text)).map_err(|_| invalid(key, text));
+    config.get(INSTANCE, key).map(read).transpose()
+}
+
+/// The opcode's own values win.
+pub(crate) fn fill(
+    given: &InstanceCreate,
+    found: &FoundExport,
+    cluster: &Cluster,
+) -> Result<Filled, Fault> {
+    let config = &found.config;
+    let version = config.get(EXPORT, "version").unwrap_or_default();
+    if version != "0" {
+        return Err(invalid("version", version));
+    }
+    let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
+    let (mut op, mut warnings) = (given.clone(), Vec::new());
+    let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
+    let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
+    let config = &if found.is_signed {
+        config.clone()
+    } else {
+        super::untrusted::confine(found, given, cluster, &os)?
+    };
+    if op.mode == CreateMode::Restore && !found.is_signed {
+        warnings.push(
+            " - WARNING: The backup is not signed with the present key. Unless it is older \
+             than that key, a node may have forged it"
+                .to_owned(),
+        );
+    }
+    op.os_type =
+        Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_of(os).is_some());
+    // The variant was accepted when the instance was installed.
+    op.force_variant = true;
+    if op.tags.is_empty() {
+        let tags = config.section(INSTANCE).filter(|(key, _)| *key == "tags");
+        op.tags = tags.flat_map(|(_, all)| all.split_whitespace()).map(str::to_owned).collect();
+    }
+    fill_hypervisor(&mut op, config, &cluster.hypervisor_defaults(&os), &mut warnings)?;
+    fill_backend(&mut op, config, cluster)?;
+    fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
+    fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
+    if !found.is_signed {
+        super::untrusted::check_routes(given, &op.nics, cluster)?;
+    }
+    // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
+    let is_trusted = op.instance_communication || found.is_signed;
+    let is_trusted = is_trusted || given.nics.iter().any(NicRequest::is_for_communication);
+    if !is_trusted && op.nics.iter().any(NicRequest::is_for_communication) {
+        op.nics.retain(|nic| !nic.is_for_communication());
+        warnings.push(
+            " - WARNING: The interface for the metadata service is left out; --communication yes \
+             keeps it"
+                .to_owned(),
+        );
+    }
+    let mut dumps = fill_disks(&mut op, found, &mut warnings)?;
+    firmware::add_to(&mut op, cluster);
+    dumps.resize(op.disks.len(), None);
+    Ok(Filled { op, os, old_name: old_name.to_string(), dumps, warnings })
+}
+
+fn fill_hypervisor(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    inherited: &gantry_model::params::HypervisorDefaults,
+    warnings: &mut Vec<String>,
+) -> Result<(), Fault> {
+    let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
+    op.hypervisor = op.hypervisor.or(exported);
+    let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
+    let (mut own, mut unknown) = (HvOverrides::none(kind), Vec::new());
+    let defaults = own.over(inherited);
+    for section in [UNCHANGED, HYPERVISOR] {
+        for (name, text) in config.section(section) {
+            if CLUSTER_ONLY.contains(&name.as_str()) || op.hvparams.names().any(|it| it == name) {
+                continue;
+            }
+            let Some(default) = defaults.get(name) else {
+                unknown.push(name);
+                continue;
+            };
+            let is_implied =
+                op.identify_defaults || config.section(UNCHANGED).any(|it| it == (name, text));
+            // Python's word for a parameter without a value.
+            if text != "None" && !(is_implied && default.to_text() == *text) {
+                own.set(name, text).map_err(|error| {
+                    wrong_input(format!("config.ini of the export: {error}; -H overrides it"))
+                })?;
+            }
+        }
+    }
+    op.hvparams.put_into(&mut own).map_err(|error| guest::refused(&error))?;
+    op.hvparams = GivenParams::from(&own);
+    warnings.extend(some_names(unknown).map(|names| {
+        format!(" - WARNING: Hypervisor {kind} lacks these parameters of the export: {names}")
+    }));
+    Ok(())
+}
+
+fn fill_backend(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    cluster: &Cluster,
+) -> Result<(), Fault> {
+    let (given, defaults) = (op.beparams.rows(), cluster.beparams.rows());
+    for name in BackendOverrides::names().filter(|name| !given.contains_key(name)) {
+        let old = || config.get(INSTANCE, "memory").filter(|_| name.ends_with("mem"));
+        let found = config.get(BACKEND, name).or(config.get(INSTANCE, name)).or_else(old);
+        let is_default = |text: &&str| defaults.iter().any(|it| (it.0, &*it.1) == (name, *text));
+        if let Some(text) = found.filter(|text| !(op.identify_defaults && is_default(text))) {
+            op.beparams.set(name, text).map_err(|_| invalid(name, text))?;
+        }
+    }
+    Ok(())
+}
+
+fn fill_os(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    defaults: &gantry_model::config::exports::Section,
+) {
+    let hidden = op.osparams_private.names().chain(op.osparams_secret.names());
+    let given: Vec<String> = hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();
+    for (name, value) in config.section(OS).filter(|(name, _)| !given.contains(name)) {
+        let is_default = op.identify_defaults && defaults.get(name) == Some(value);
+        if !is_default && !config.private.contains(name) {
+            op.osparams.insert(name.clone(), value.clone());
+        }
+    }
+    let inherited = config.private.clone().filter(|name| !given.iter().any(|own| own == name));
+    let private = op.osparams_private.with(&inherited);
+    op.osparams_private = private.without_value(PARAMETER_DEFAULT);
+    op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
+}
+
+/// The exported interfaces, with the values that the opcode names changed.
+fn fill_nics(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    cluster: &Cluster,
+    is_same_name: bool,
+) -> Result<(), Fault> {
+    if op.no_nics {
+        return Ok(());
+    }
+    for index in 0..NICS_MAX {
+        let key = |name: &str| format!("nic{index}_{name}");
+        let Some(mac) = read::<String>(config, &key("mac"))? else { break };
+
+        let (ip, name) = (read(config, &key("ip"))?, read(config, &key("name"))?);
+        let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
+        let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
+        // Nothing depends on that address, and another cluster has given out the same ones.
+        if nic.network.is_some() && nic.is_for_communication() {
+            let own = cluster.settings.communication_network.clone();
+            nic.network = own.map(|name| OrNone(Some(name))).or(nic.network);
+            nic.ip = Some(IpChoice::Pool);
+        }
+        if nic.network.is_none() {
+            let (usual, all) = (&cluster.nicparams, !op.identify_defaults);
+            let mode = read(config, &key("mode"))?;
+            nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
+            nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
+            // No VLAN is a value too, where the cluster's default has one.
+            let vlan: String = read(config, &key("vlan"))?.unwrap_or_default();
+            nic.vlan = Some(vlan).filter(|vlan| (all && !vlan.is_empty()) || *vlan != usual.vlan);
+        }
+        match op.nics.get_mut(index) {
+            Some(given) => *given = changed_nic(nic, given.clone(), is_same_name),
+            None => op.nics.push(nic),
+        }
+    }
+    Ok(())
+}
+
+fn changed_nic(mut old: NicRequest, given: NicRequest, is_same_name: bool) -> NicRequest {
+    let is_other_network = given.network != old.network;
+    let leaves_network = old.network.is_some() && is_other_network;
+    if given.own_network().is_some() && is_other_network {
+        old = NicRequest {
+            mac: old.mac,
+            name: old.name,
+            ip: old.ip.map(|_| IpChoice::Pool),
+            ..NicRequest::default()
+        };
+    } else if leaves_network && (given.link.is_some() || given.network.is_some()) {
+        old = NicRequest { mac: old.mac, name: old.name, ..NicRequest::default() };
+    }
+    NicRequest {
+        // As in Ganeti, `auto` gives an instance that returns under its name its address back.
+        mac: given.mac.filter(|mac| mac != "auto" || !is_same_name).or(old.mac),
+        ip: given.ip.or(old.ip),
+        name: given.name.or(old.name),
+        network: given.network.or(old.network),
+        mode: given.mode.or(old.mode),
+        link: given.link.or(old.link),
+        vlan: given.vlan.or(old.vlan),
+    }
+}
+
+/// A disk of an export.
+struct Exported {
+    disk: DiskRequest,
+    file: String,
+    /// The length of the file when it was written. Ganeti does not record it.
+    bytes: Option<u64>,
+}
+
+fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
+    config.get(INSTANCE, key).map(|text| text.parse().map_err(|_| invalid(key, text))).transpose()
+}
+
+fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
+    let needed = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
+    let exported = |index| {
+        let key = |name: &str| format!("disk{index}_{name}");
+        let (size, name) = (MiB(needed(&key("size"))?), read(config, &key("name"))?);
+        let mode = read::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
+        Ok(Exported {
+            disk: DiskRequest { size, mode, name, ..DiskRequest::default() },
+            file: read(config, &key("dump"))?.ok_or_else(|| invalid(&key("dump"), ""))?,
+            bytes: number(config, &key("dump_bytes"))?,
+        })
+    };
+    match needed("disk_count")? {
+        count if count > DISKS_MAX.into() => Err(invalid("disk_count", &count.to_string())),
+        count => (0..count).map(exported).collect(),
+    }
+}
+
+/// Why a dump cannot be imported into a disk.
+#[derive(Debug, thiserror::Error)]
+enum DumpError {
+    #[error("the export has no dump {file}")]
+    Missing { file: String },
+    #[error("dump {file} is damaged: it has {bytes} bytes instead of {written}")]
+    Damaged { file: String, bytes: u64, written: u64 },
+    #[error("it has {size}, but its dump needs {needed}")]
+    DiskTooSmall { size: MiB, needed: MiB },
+}
+
+/// The dump is complete, and fits. Only a script knows whether a dump of files does.
+fn check_dump(
+    old: &Exported,
+    new: &DiskRequest,
+    is_raw: bool,
+    found: &FoundExport,
+) -> Result<(), DumpError> {
+    let (file, size) = (&old.file, old.disk.size);
+    let bytes =
+        *found.dump_bytes.get(file).ok_or_else(|| DumpError::Missing { file: file.clone() })?;
+    let whole = size.0.saturating_mul(1 << 20);
+    if old.bytes.map_or(is_raw && bytes < whole, |written| written != bytes) {
+        let written = old.bytes.unwrap_or(whole);
+        Err(DumpError::Damaged { file: file.clone(), bytes, written })
+    } else if (is_raw || bytes == whole) && size > new.size {
+        Err(DumpError::DiskTooSmall { size: new.size, needed: size })
+    } else {
+        Ok(())
+    }
+}
+
+/// Disks that are given get the dumps in order; those of the firmware are found by their names.
+fn fill_disks(
+    op: &mut InstanceCreate,
+    found: &FoundExport,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Option<String>>, Fault> {
+    let mut exported = exported_disks(&found.config)?;
+    if op.disks.is_empty() && op.disk_template != DiskTemplate::Diskless {
+        if exported.is_empty() {
+            return Err(wrong_input("the export has no disks; import it with -t diskless"));
+        }
+        op.disks = exported.iter().map(|old| old.disk.clone()).collect();
+    }
+    for disk in exported.iter().map(|old| &old.disk).filter(|disk| disk.is_firmware()) {
+        let lacks = |_: &&DiskRequest| op.disks.iter().all(|it| it.name != disk.name);
+        if let Some(first) = op.disks.first().filter(lacks).cloned() {
+            op.disks.push(DiskRequest {
+                vg: first.vg,
+                ext_params: first.ext_params,
+                ..disk.clone()
+            });
+        }
+    }
+    let mut dumps = Vec::new();
+    for (index, disk) in op.disks.iter().enumerate() {
+        let fits = |old: &Exported| match disk.is_firmware() {
+            true => old.disk.name == disk.name,
+            false => !old.disk.is_firmware(),
+        };
+        let old = exported.iter().position(fits).map(|at| exported.remove(at));
+        let is_raw = op.os_type.is_none() || disk.is_firmware();
+        let checked = old.iter().try_for_each(|old| check_dump(old, disk, is_raw, found));
+        checked.map_err(|why| wrong_input(format!("disk {index}: {why}")))?;
+        dumps.push(old.map(|old| old.file));
+    }
+    // A move removes the original afterwards.
+    let holds_data = op.disk_template.rules().kind != DiskKind::Record;
+    let loses_data = !exported.is_empty() || (!holds_data && !dumps.is_empty());
+    if loses_data && op.mode == CreateMode::RemoteImport {
+        return Err(wrong_input(format!(
+            "with disk template {}, the instance would lose disks; choose another one",
+            op.disk_template
+        )));
+    } else if !exported.is_empty() {
+        warnings.push(format!(" - WARNING: {} of the exported disks are left out", exported.len()));
+    }
+    Ok(dumps)
+}

@@ -1,0 +1,144 @@
+//! OP_BACKUP_CREATE.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::config::{Instance, Node, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::RepositoryName;
+use gantry_model::opcodes::BackupCreate;
+use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::rpc::calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::config::{Contents, of_instance};
+use super::export::{check_readable, outdated, snapshots};
+use crate::repository::{Task, find, locks_with_instance};
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{LogicalUnit, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    id: BackupId,
+    instance: Instance,
+    reads: BackupSource,
+    task: Task,
+}
+
+/// How the disks of a running guest are read, and what is read.
+fn of_running(
+    (state, facts): (&ClusterState, &Facts),
+    instance: &Instance,
+    node: &Node,
+) -> Result<(BackupSource, Vec<Volume>), Fault> {
+    let (kind, name) = (instance.hypervisor(), &instance.name);
+    let hvparams = guest::cluster(state)?.hvparams_of(instance);
+    let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough());
+    if kind == HypervisorKind::Kvm && !is_passed {
+        return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
+    }
+    if instance.disk_template.features().tracks_changes {
+        return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
+    }
+    let Some(pairs) = snapshots(instance) else {
+        let kind = if is_passed { "SCSI passthrough".to_owned() } else { kind.to_string() };
+        return Err(wrong_state(format!(
+            "instance {name} is running, and {kind} can only be backed up while it runs with the \
+             templates plain, thin, drbd, rbd and ext; shut it down first"
+        )));
+    };
+    if let Some(why) = outdated(facts, instance, node)?.into_iter().next() {
+        return Err(wrong_state(why));
+    }
+    Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
+}
+
+/// Short enough for the name of a logical volume. If two are equal, they remove each other's marks,
+/// and backups only become slower.
+fn series(repository: &RepositoryName) -> u32 {
+    let hash = Sha256::digest(repository.as_str());
+    u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+}
+
+impl LogicalUnit for BackupCreate {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        locks_with_instance(state, self.repository.as_ref(), &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.extend(Replicas::of(instance, instance.primary).queries());
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let (node, id) = (guest::primary(state, instance)?, BackupId(facts.now.0));
+        check_readable(instance)?;
+        if let Some(disk) = instance.disks.iter().find(|disk| disk.size > DISK_SIZE_MAX) {
+            return Err(wrong_state(format!("disk {} is larger than 16 TiB", disk.index)));
+        }
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let (reads, sources) = match guest::running(facts, instance, node)? {
+            Some(report) if !report.state.is_over() => of_running((state, facts), instance, node)?,
+            _ => (BackupSource::Disks, instance.volumes(node.uuid)),
+        };
+        let contents = Contents { raw: true, include_private: true };
+        let new = NewBackup {
+            id,
+            instance: instance.uuid,
+            name: instance.name.clone(),
+            config: of_instance(contents, state, instance, facts.now)?,
+            disks: instance.disks.iter().map(|disk| disk.uuid).zip(sources).collect(),
+            reads,
+            has_padding: reads == BackupSource::Snapshots
+                && instance.disk_template.features().network_replication,
+            full: self.full,
+            series: series(&repository.name),
+            other_series: (state.repositories.keys().map(series))
+                .filter(|other| *other != series(&repository.name))
+                .collect(),
+        };
+        let says = format!("Backing up instance {} to repository {}", new.name, repository.name);
+        let (action, words) =
+            (BackupAction::Create(Box::new(new)), ["back up the disks".into(), says]);
+        let task =
+            Task::new((node.uuid, guest::derived(facts, "work", 0)), repository, action, words);
+        Ok(Plan { id, instance: instance.clone(), reads, task })
+    }
+
+    fn steps(&self, Plan { instance, reads, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let capture = |take| {
+            let (hypervisor, disks) =
+                (instance.hypervisor(), snapshots(instance).unwrap_or_default());
+            let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
+            Act::call(instance.primary, call)
+        };
+        match reads {
+            BackupSource::Guest(_) | BackupSource::Marks(_) => task.steps(done),
+            BackupSource::Disks => {
+                Replicas::of(instance, instance.primary).written(task.steps(done))
+            }
+            BackupSource::Snapshots => {
+                let take = Step::new("take snapshots", capture(true)).undone_by(capture(false));
+                let remove = Step::new("remove the snapshots", capture(false)).may_fail();
+                [vec![take], task.steps(done), vec![remove]].concat()
+            }
+        }
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.id.to_string())
+    }
+}

@@ -1,0 +1,399 @@
+//! OP_BACKUP_EXPORT (rows O60, C3, S72 to S75, D122, X118).
+//!
+//! It holds only the lock of its instance: unlike in Ganeti, other jobs on all nodes continue.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::exports::ExportConfig;
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{BackupExport, ExportStatus, InstanceRemove};
+use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Keeper, compression, config, keepers, remove_from};
+use crate::instance::{check_finished, check_not_reverting};
+use crate::node::asked::{Asked, usable};
+use crate::os::{Helper, Scripts, has_scripts};
+use crate::steps::disk_damage::check_intact;
+use crate::steps::mirror::Replicas;
+use crate::steps::{disk_sizes, guest};
+use crate::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, log_entry, need, some_names, wrong_input,
+    wrong_state,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    instance: Instance,
+    node: Node,
+    target: Node,
+    config: ExportConfig,
+    /// The real size of each disk, rounded up.
+    sizes: Vec<MiB>,
+    /// `None` copies whole disks.
+    scripts: Option<Scripts>,
+    compression: u8,
+    /// Whether a guest, or what is left of one, is stopped first.
+    stops: bool,
+    /// Whether it reads snapshots.
+    captures: bool,
+    zeroing: Option<Helper>,
+    restart: Option<GuestSpec>,
+    leftovers: Vec<Step>,
+    /// The other nodes that have an export of the instance.
+    others: Vec<Keeper>,
+    removal: Option<<InstanceRemove as LogicalUnit>::Plan>,
+    warnings: Vec<String>,
+}
+
+fn removal(op: &BackupExport) -> InstanceRemove {
+    InstanceRemove {
+        instance_name: op.instance_name.clone(),
+        shutdown_timeout: op.shutdown_timeout,
+        ignore_failures: op.ignore_remove_failures,
+        serial: None,
+    }
+}
+
+fn runs_script(op: &BackupExport, instance: &Instance) -> bool {
+    !op.raw && has_scripts(&instance.os, instance.disk_template, instance.disks.len())
+}
+
+fn may_restart(op: &BackupExport, instance: &Instance) -> bool {
+    op.shutdown && !op.remove_instance && instance.admin_state == AdminState::Up
+}
+
+/// Each disk with its snapshot; `None` if they have none. The ids are the same in every export, so
+/// that it replaces what a failed one has left.
+pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
+    let pair = |disk: Volume| {
+        let id = DiskUuid(Uuid::from_u128(disk.uuid.0.as_u128() ^ u128::from(u32::MAX)));
+        disk.data_volume().zip(disk.snapshot(id))
+    };
+    instance.volumes(instance.primary).into_iter().map(pair).collect()
+}
+
+/// A sentence for each disk whose snapshot would have old data: it reads the volume below DRBD.
+pub(super) fn outdated(
+    facts: &Facts,
+    instance: &Instance,
+    node: &Node,
+) -> Result<Vec<String>, Fault> {
+    let mut all = Vec::new();
+    for disk in Replicas::of(instance, node.uuid).iter() {
+        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
+            all.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
+        }
+    }
+    Ok(all)
+}
+
+fn provider(disk: &Disk) -> Option<&str> {
+    disk.location.provider()
+}
+
+/// Whether a guest that runs during the export has its disks captured.
+fn captures(
+    op: &BackupExport,
+    facts: &Facts,
+    (instance, node): (&Instance, &Node),
+) -> Result<bool, Fault> {
+    let mut lacks = (snapshots(instance).is_none())
+        .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
+    for name in instance.disks.iter().filter_map(provider) {
+        let found = need(facts, node, &Question::providers())?.iter().find(|it| it.name == name);
+        if !found.is_some_and(|it| it.has_snapshots) {
+            lacks = Some(format!("provider {name} has no snapshot script"));
+        }
+    }
+    match outdated(facts, instance, node)?.pop().or(lacks) {
+        None => Ok(true),
+        Some(_) if op.long_sleep => Ok(false),
+        Some(why) => Err(wrong_state(format!(
+            "instance {} cannot run during its export, because {why}; {}--long-sleep keeps it \
+             down until the export has ended",
+            instance.name,
+            if op.shutdown { "" } else { "instead of --noshutdown, " }
+        ))),
+    }
+}
+
+fn zeroing(
+    op: &BackupExport,
+    (state, facts): (&ClusterState, &Facts),
+    instance: &Instance,
+) -> Result<Option<Helper>, Fault> {
+    if !op.zero_free_space {
+        return Ok(None);
+    }
+    let size: u64 = instance.disks.iter().map(|disk| disk.size.0).sum();
+    let [fixed, per_mib] =
+        [op.zeroing_timeout_fixed, op.zeroing_timeout_per_mib].map(|it| it.map_or(0, |it| it.0.0));
+    let timeout = Millis(per_mib.saturating_mul(size).saturating_add(fixed));
+    Helper::to_zero((state, facts), instance, timeout).map(Some)
+}
+
+fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
+    let names = some_names(instance.osparams_private.names())?;
+    Some(match op.include_private {
+        true => {
+            format!(" - WARNING: The export has these private parameters in plain text: {names}")
+        }
+        false => format!(
+            " - WARNING: The export lacks the private parameters {names}; give them to the import \
+             with --os-parameters-private"
+        ),
+    })
+}
+
+fn check_exportable(instance: &Instance, target: &Node) -> Result<(), Fault> {
+    if target.drained {
+        return Err(wrong_state(format!("Can't use drained node {}", target.name)));
+    }
+    check_readable(instance)
+}
+
+/// Its disks hold data, and no other work on them is half done.
+pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
+    check_writable(instance).and(check_intact(instance))
+}
+
+/// The same, but a restore may be half done.
+pub(super) fn check_writable(instance: &Instance) -> Result<(), Fault> {
+    if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record {
+        return Err(wrong_state(format!(
+            "disks of template {} hold no data",
+            instance.disk_template
+        )));
+    }
+    check_finished(instance).and(check_not_reverting(instance))
+}
+
+impl LogicalUnit for BackupExport {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.long_sleep && !self.shutdown {
+            return Err(wrong_input("long_sleep needs shutdown: it keeps the instance down"));
+        }
+        let has_times =
+            [self.zeroing_timeout_fixed, self.zeroing_timeout_per_mib].map(|it| it.is_some());
+        if has_times != [self.zero_free_space; 2] || (self.zero_free_space && !self.shutdown) {
+            return Err(wrong_input(
+                "zero_free_space, zeroing_timeout_fixed and zeroing_timeout_per_mib need each \
+                 other, and shutdown",
+            ));
+        }
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        self.shutdown.then_some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let (mut queries, node) = (guest::all_queries(state, instance)?, instance.primary);
+        queries.extend(Asked::of(&[], state)?.queries(&FactQuery::Exports));
+        queries.extend(Replicas::of(instance, node).queries());
+        queries.extend(disk_sizes::queries(instance));
+        queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
+        let image = Helper::zeroing_image(state).filter(|_| self.zero_free_space);
+        queries.extend(image.map(|question| (node, question.into())));
+        let has_provider = instance.disks.iter().any(|disk| provider(disk).is_some());
+        queries.extend(has_provider.then_some((node, FactQuery::Providers)));
+        if may_restart(self, instance) || self.zero_free_space {
+            let spec = guest::spec(state, instance, state.next_epoch(instance))?;
+            queries.extend([(node, FactQuery::Node), (node, Question::can_run(spec).into())]);
+        }
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let (node, target) = (guest::primary(state, instance)?, usable(state, &self.target_node)?);
+        check_exportable(instance, target)?;
+        need(facts, target, &Question::exports())?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let report = guest::running(facts, instance, node)?;
+        let runs = report.is_some_and(|report| !report.state.is_over());
+        if runs && self.remove_instance && !self.shutdown {
+            return Err(wrong_state("Can not remove instance without shutting it down before"));
+        }
+        let (mut restart, zeroing) = (None, zeroing(self, (state, facts), instance)?);
+        if runs && may_restart(self, instance) {
+            // The guest must not be stopped if it could not be started again.
+            let spec = guest::spec(state, instance, state.next_epoch(instance))?;
+            guest::check_parameters(guest::cluster(state)?, instance)?;
+            guest::not_newer(report, instance, node, spec.epoch)?;
+            let balloon =
+                guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
+            let epoch = zeroing.as_ref().map_or(spec.epoch, Helper::next_epoch);
+            restart = Some(GuestSpec { balloon, epoch, ..spec });
+        }
+        let keeps_running = restart.is_some() || (runs && !self.shutdown);
+        let scripts =
+            || match Scripts::of((state, facts), (instance, node), &SecretParams::default()) {
+                Ok((scripts, _)) => Ok(scripts),
+                Err(fault) => {
+                    Err(Fault { message: format!("{}; --raw needs no OS", fault.message), ..fault })
+                }
+            };
+        let (mut others, mut warnings) = keepers(state, facts, &instance.name)?;
+        others.retain(|(node, _)| *node != target.uuid);
+        warnings.extend(private_warning(self, instance));
+        let contents = config::Contents { raw: self.raw, include_private: self.include_private };
+        let measured = disk_sizes::measured(facts, node, instance)?;
+        Ok(Plan {
+            captures: keeps_running && captures(self, facts, (instance, node))?,
+            scripts: runs_script(self, instance).then(scripts).transpose()?,
+            config: config::of_instance(contents, state, &measured, facts.now)?,
+            sizes: measured.disks.iter().map(|disk| disk.size).collect(),
+            compression: compression(&self.compress, state)?,
+            stops: report.is_some() && (self.shutdown || !runs),
+            leftovers: guest::stop_leftovers(state, facts, instance),
+            removal: self.remove_instance.then(|| removal(self).check(state, facts)).transpose()?,
+            instance: instance.clone(),
+            node: node.as_ref().clone(),
+            target: target.as_ref().clone(),
+            zeroing,
+            restart,
+            others,
+            warnings,
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let primary = state.instance_by_name(&self.instance_name)?.primary;
+        let nodes = [primary, state.node_by_name(&self.target_node)?.uuid];
+        let nodes = state.master.into_iter().chain(nodes).collect();
+        Some(Hook::on("instance-export", HookObject::Instance, nodes))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        (states.instance(&self.instance_name))
+            .set("EXPORT_MODE", "local")
+            .set("EXPORT_NODE", &plan.target.name)
+            .flag("EXPORT_DO_SHUTDOWN", self.shutdown)
+            .flag("REMOVE_INSTANCE", self.remove_instance)
+            .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
+    }
+
+    /// If it fails while the guest is down, the watcher starts it again.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let Plan { instance, target, .. } = plan;
+        let (name, id) = (|| instance.name.clone(), instance.uuid);
+        let on_target = |call: NodeExport| Act::call(target.uuid, call);
+        let begin =
+            on_target(NodeExport::Begin { name: name(), instance: id, from: plan.node.uuid });
+        let mut steps = vec![
+            Step::new(format!("begin the export on node {}", target.name), begin)
+                .undone_by(on_target(NodeExport::Abandon { name: name(), instance: id }))
+                .says_if(log_entry(&plan.warnings)),
+        ];
+        steps.extend(plan.leftovers.iter().cloned());
+        if plan.stops {
+            let stop = guest::stop_step(instance, self.shutdown_timeout.0, false);
+            steps.push(stop.says(format!("Shutting down instance {}", instance.name)));
+        }
+        steps.extend(plan.zeroing.iter().flat_map(|it| it.steps("Zeroing free disk space")));
+        let config = Box::new(plan.config.clone());
+        let finish = on_target(NodeExport::Finish { name: name(), instance: id, config });
+        let finish = Step::new("finish the export", finish).settles();
+        match snapshots(instance).filter(|_| plan.captures) {
+            Some(pairs) => steps.extend(from_snapshots(plan, pairs, finish)),
+            None => {
+                let dumps = dumps(plan, &instance.volumes(instance.primary), DumpDirection::Export);
+                steps.extend(Replicas::of(instance, instance.primary).written(dumps));
+                steps.push(finish);
+                steps.extend(restart(plan));
+            }
+        }
+        let own = plan.config.get("export", "id");
+        steps.extend(plan.others.iter().map(|it| remove_from(it, &instance.name, own).may_fail()));
+        steps.extend(plan.removal.iter().flat_map(|it| removal(self).steps(it, &[])));
+        steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let act = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
+        let restart = done.iter().find(|record| Some(&record.step.act) == act.as_ref());
+        match restart.and_then(|record| record.result.clone()) {
+            Some(StepResult::Failed(fault)) => {
+                Err(fault.within("restart the instance; its export is complete"))
+            }
+            _ => Ok(ExportStatus {
+                is_finalized: true,
+                disks: vec![true; plan.instance.disks.len()],
+            }),
+        }
+    }
+}
+
+fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Vec<Step> {
+    let (instance, hypervisor) = (plan.instance.uuid, plan.instance.hypervisor());
+    let capture = |take| {
+        Act::call(
+            plan.node.uuid,
+            InstanceCapture { instance, hypervisor, disks: pairs.clone(), take },
+        )
+    };
+    let mut steps = vec![Step::new("take snapshots", capture(true)).undone_by(capture(false))];
+    steps.extend(restart(plan));
+    let snapshots: Vec<_> = pairs.iter().map(|(_, snapshot)| snapshot.clone()).collect();
+    steps.extend(dumps(plan, &snapshots, DumpDirection::ExportSnapshot));
+    // First, because nothing is rolled back after the export is finished.
+    steps.extend([Step::new("remove the snapshots", capture(false)).may_fail(), finish]);
+    steps
+}
+
+/// The export does not depend on the guest, nor the guest on the export.
+fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
+    let Some(spec) = restart else { return Vec::new() };
+    let run = InstanceChange::Start { epoch: spec.epoch, remember: true };
+    let start =
+        Step { name: "restart the instance".to_owned(), ..guest::continue_step(spec, node) };
+    let expected = zeroing.is_none().then_some(instance.serial);
+    let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
+    vec![
+        Step::new("begin a new run of the instance", Act::change(run)),
+        start.may_fail().says(format!("Starting instance {}", instance.name)),
+    ]
+}
+
+fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
+    let dump = |((source, disk), size): ((&Volume, &Disk), &MiB)| {
+        let script = plan.scripts.as_ref();
+        let call = InstanceDump {
+            disk: source.clone(),
+            direction,
+            size: *size,
+            script: script.and_then(|it| it.for_dump(OsScript::Export, source, sources)),
+            keeper: plan.target.uuid,
+            keeper_address: plan.target.address.clone(),
+            foreign: None,
+            file: disk.uuid.to_string(),
+            compression: plan.compression,
+        };
+        Step::new(format!("export disk {}", disk.index), Act::call(plan.node.uuid, call))
+            .says(format!("Exporting disk/{} to {}", disk.index, plan.target.name))
+    };
+    sources.iter().zip(&plan.instance.disks).zip(&plan.sizes).map(dump).collect()
+}

@@ -1,0 +1,50 @@
+//! OP_BACKUP_QUERY (rows C1, X57).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::{BackupQuery, ExportEntry};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::node::asked::{Asked, warnings};
+use crate::{LogicalUnit, one_stage};
+
+/// What was found.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    rows: Vec<ExportEntry>,
+    /// Nodes that could not be asked, and why.
+    silent: Vec<String>,
+}
+
+impl LogicalUnit for BackupQuery {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&self.nodes, state).map(|asked| asked.queries(&FactQuery::Exports))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (answers, silent) = Asked::of(&self.nodes, state)?.answers(facts, &Question::exports());
+        let rows = answers.iter().flat_map(|(node, names)| {
+            names.iter().map(|name| ExportEntry { node: node.name.clone(), name: name.clone() })
+        });
+        Ok(Plan { rows: rows.collect(), silent })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        warnings(&plan.silent)
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
+    }
+}

@@ -1,0 +1,60 @@
+//! The opcodes of exports and backups, and what their `config.ini` means.
+
+mod catalog;
+pub(super) mod config;
+mod create;
+mod export;
+mod list;
+mod prepare;
+mod prune;
+mod remove;
+mod restore_disks;
+#[cfg(test)]
+mod tests;
+pub(super) mod untrusted;
+mod verify;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::rpc::calls::NodeExport;
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+
+use super::node::asked::Asked;
+use super::wrong_input;
+use crate::steps::guest;
+
+/// The level of deflate that Ganeti's tool of this name uses.
+pub(super) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
+    let allowed = &guest::cluster(state)?.settings.compression_tools;
+    let problem = match tool.as_str() {
+        "none" => return Ok(0),
+        _ if !allowed.contains(tool) => {
+            format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
+        }
+        "gzip" | "gzip-fast" => return Ok(1),
+        "gzip-slow" => return Ok(6),
+        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
+    };
+    Err(wrong_input(format!("compress: {problem}")))
+}
+
+type Keeper = (NodeUuid, NodeName);
+
+/// The nodes that have an export of this name, and a warning for each that did not answer.
+fn keepers(
+    state: &ClusterState,
+    facts: &Facts,
+    name: &InstanceName,
+) -> Result<(Vec<Keeper>, Vec<String>), Fault> {
+    let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+    answers.retain(|(_, names)| names.iter().any(|it| it == name.as_str()));
+    Ok((answers.iter().map(|(node, _)| (node.uuid, node.name.clone())).collect(), silent))
+}
+
+fn remove_from((node, place): &Keeper, name: &InstanceName, except: Option<&str>) -> Step {
+    let call = NodeExport::Remove { name: name.clone(), except: except.map(str::to_owned) };
+    Step::new(format!("remove the export on node {place}"), Act::call(*node, call))
+}

@@ -1,0 +1,126 @@
+//! OP_BACKUP_PREPARE (rows O59, X206): the old cluster's part of a move to another one.
+//!
+//! No job runs here while the other cluster reads the disks. The instance is marked offline
+//! instead, and its serial tells afterwards whether anybody has touched it.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::{BackupPrepare, MoveOffer};
+use gantry_model::rpc::calls::NodeExport;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::config::{Contents, of_instance};
+use super::export::check_readable;
+use crate::instance::check_serial;
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{LogicalUnit, wrong_input, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    instance: Instance,
+    /// `None` withdraws the offer.
+    config: Option<ExportConfig>,
+    address: String,
+    authority: String,
+}
+
+impl LogicalUnit for BackupPrepare {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        // A sealed one was checked at its submission.
+        let is_weak = !self.offer.contains(SECRET)
+            || self.offer.reveal(SECRET).is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
+        if self.offer.names().next().is_some() && is_weak {
+            return Err(wrong_input(format!(
+                "offer needs a random {SECRET} of at least {SECRET_CHARS_MIN} characters"
+            )));
+        } else if self.mark && self.preview {
+            return Err(wrong_input("mark and preview cannot be used together"));
+        }
+        Ok(())
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let name = &instance.name;
+        check_serial(instance, self.serial)?;
+        if !self.preview {
+            let marks = self.mark && self.offer.contains(SECRET);
+            let needed = if marks { AdminState::Down } else { AdminState::Offline };
+            if instance.admin_state != needed {
+                let (needed, present) = (needed.as_str(), instance.admin_state.as_str());
+                return Err(wrong_state(format!(
+                    "instance {name} is marked {present}, not {needed}"
+                )));
+            }
+            guest::check_stopped(state, facts, instance, "move it to another cluster")?;
+        }
+        let describe = || {
+            check_readable(instance)?;
+            let contents = Contents { raw: true, include_private: true };
+            let mut config = of_instance(contents, state, instance, facts.now)?;
+            // The node corrects them when it offers the disks.
+            for (index, disk) in instance.disks.iter().enumerate() {
+                config.set("instance", format!("disk{index}_dump_bytes"), disk.size.bytes());
+            }
+            Ok::<_, Fault>(config)
+        };
+        let signing = state.trust.signing.as_ref();
+        Ok(Plan {
+            config: self.offer.contains(SECRET).then(describe).transpose()?,
+            address: guest::primary(state, instance)?.address.clone(),
+            authority: signing.map(|it| it.fingerprint.clone()).unwrap_or_default(),
+            instance: instance.clone(),
+        })
+    }
+
+    fn steps(&self, Plan { instance, config, .. }: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let node = instance.primary;
+        let disks = if self.preview { Vec::new() } else { instance.volumes(node) };
+        let replicas = Replicas::among(disks.clone(), node);
+        let withdraw = Act::call(node, NodeExport::Withdraw { instance: instance.uuid });
+        let set = |state, expected| {
+            let (instance, change) = (instance.uuid, InstanceChange::AdminState(state));
+            Act::change(ConfigDelta::InstanceChange { instance, expected, change })
+        };
+        let mark = |step: Step| Vec::from_iter(self.mark.then_some(step));
+        let Some(config) = config.clone().map(Box::new) else {
+            let online = Step::new("mark it online", set(AdminState::Down, Some(instance.serial)));
+            let withdraw = Step::new("withdraw the offer", withdraw);
+            return [vec![withdraw], replicas.follow(), mark(online)].concat();
+        };
+        let offline = Step::new("mark it offline", set(AdminState::Offline, Some(instance.serial)));
+        let offline = mark(offline.undone_by(set(AdminState::Down, None)));
+        let secret = self.offer.clone();
+        let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
+        let offer = Step::new("offer the instance", Act::call(node, offer)).undone_by(withdraw);
+        [offline, replicas.use_alone(), vec![offer]].concat()
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(MoveOffer {
+            node: plan.instance.primary.to_string(),
+            address: plan.address.clone(),
+            authority: plan.authority.clone(),
+            serial: plan.instance.serial.0 + u64::from(self.mark),
+        })
+    }
+}

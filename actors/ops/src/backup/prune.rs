@@ -1,0 +1,75 @@
+//! OP_BACKUP_PRUNE.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::Victims;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::BackupPrune;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+
+use crate::repository::{Task, backup_id, find, no_backup, none_of};
+use crate::steps::guest;
+use crate::{LogicalUnit, master, need, one_stage, some_names, wrong_input};
+
+/// Most ids of one opcode. Each step repeats them.
+const IDS_MAX: usize = 1_000;
+
+fn victims(op: &BackupPrune) -> Result<Victims, Fault> {
+    match (&op.instance_name, op.backups.len()) {
+        (None, 0) => Ok(Victims::Expired),
+        (Some(name), 0) => Ok(Victims::Instance(name.clone())),
+        (None, ..=IDS_MAX) => {
+            let ids = op.backups.iter().filter_map(|text| backup_id(Some(text)).transpose());
+            ids.collect::<Result<_, _>>().map(Victims::Backups)
+        }
+        (None, _) => Err(wrong_input(format!("backups must be at most {IDS_MAX} ids"))),
+        (Some(_), _) => Err(wrong_input("instance_name and backups cannot be used together")),
+    }
+}
+
+impl LogicalUnit for BackupPrune {
+    type Plan = Task;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        victims(self).map(drop)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let name = &find(state, self.repository.as_ref())?.name;
+        Ok(one_stage([(LockName::repository(name), LockMode::Exclusive)]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let question = Question::victims(find(state, self.repository.as_ref())?, victims(self)?);
+        Ok(vec![(master(state)?.uuid, question.into())])
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
+        let (repository, victims) = (find(state, self.repository.as_ref())?, victims(self)?);
+        let found = need(facts, master(state)?, &Question::victims(repository, victims.clone()))?;
+        match &victims {
+            Victims::Instance(name) if found.is_empty() => return Err(none_of(name)),
+            Victims::Backups(ids) => {
+                if let Some(unknown) = some_names(ids.iter().filter(|id| !found.contains(id))) {
+                    return Err(no_backup(&unknown));
+                }
+            }
+            Victims::Instance(_) | Victims::Expired => {}
+        }
+        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        let name = some_names(found).map_or("free unused space".to_owned(), |ids| {
+            format!("remove {} backup(s): {ids}", found.len())
+        });
+        let words = [name, format!("Pruning repository {}", repository.name)];
+        Ok(Task::new(work, repository, BackupAction::Prune(victims), words))
+    }
+
+    fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {
+        task.steps(done)
+    }
+}

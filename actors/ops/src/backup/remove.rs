@@ -1,0 +1,52 @@
+//! OP_BACKUP_REMOVE (rows O61, C5).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::BackupRemove;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+
+use super::{keepers, remove_from};
+use crate::node::asked::{Asked, warnings};
+use crate::{LogicalUnit, one_stage};
+
+impl LogicalUnit for BackupRemove {
+    type Plan = Vec<Step>;
+    const UPDATES_CONFIG: bool = false;
+
+    /// An export of this name holds the same lock.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([(LockName::instance(&self.instance_name), LockMode::Exclusive)]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::Exports))
+    }
+
+    /// As in Ganeti, a missing export is no failure.
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
+        let name = &self.instance_name;
+        let (keepers, silent) = keepers(state, facts, name)?;
+        let mut steps = warnings(&silent);
+        // All of them: a node that was down when an export failed has a part that it does not list.
+        let (all, _) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+        let all = all.iter().map(|(node, _)| (node.uuid, node.name.clone()));
+        steps.extend(all.map(|node| remove_from(&node, name, None)));
+        if keepers.is_empty() {
+            let says = format!(
+                " - WARNING: No export is named {name}; `gnt-backup list` shows the full names"
+            );
+            let nothing = Act::Wait { duration: Millis(0) };
+            steps.push(Step::new("report that there is no export", nothing).says(says));
+        }
+        Ok(steps)
+    }
+
+    fn steps(&self, plan: &Vec<Step>, _done: &[StepRecord]) -> Vec<Step> {
+        plan.clone()
+    }
+}

@@ -1,0 +1,160 @@
+//! OP_BACKUP_RESTORE_DISKS. The backup is verified first, because the disks are overwritten.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::BackupId;
+use gantry_model::config::exports::FoundExport;
+use gantry_model::config::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::BackupRestoreDisks;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+
+use super::export::check_writable;
+use crate::repository::{Task, backup_id, find, locks_with_instance};
+use crate::steps::mirror::Replicas;
+use crate::steps::{disk_damage, guest};
+use crate::{LogicalUnit, need, wrong_input, wrong_state};
+
+fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<FoundExport>, Fault> {
+    let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
+    let repository = find(state, op.repository.as_ref())?;
+    Ok(Question::backup(repository, source, backup_id(op.backup.as_ref())?))
+}
+
+/// The disks that are restored, each with its name in the backup.
+fn pairs(
+    op: &BackupRestoreDisks,
+    instance: &Instance,
+    found: &FoundExport,
+) -> Result<Vec<(Volume, String)>, Fault> {
+    let (n_disks, n_stored) = (instance.disks.len(), found.dump_bytes.len());
+    if op.disks.is_empty() && n_disks != n_stored {
+        let text = format!("the instance has {n_disks} disk(s), and the backup {n_stored}");
+        return Err(wrong_input(text + "; choose some with --disks"));
+    } else if let Some(index) = op.disks.iter().find(|it| **it as usize >= n_disks.min(n_stored)) {
+        return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
+    }
+    let origin = |index: usize| found.config.get("instance", &format!("disk{index}_origin"));
+    let is_stored = |disk: &Disk| {
+        (0..n_stored).any(|index| origin(index) == Some(&disk.lasting_id().to_string()))
+    };
+    if op.source.is_none() && !instance.disks.iter().any(is_stored) {
+        return Err(wrong_input(format!(
+            "the backup was made of other disks, perhaps those of an earlier instance with this \
+             name; --from {} restores it anyway",
+            instance.name
+        )));
+    }
+    let chosen =
+        (0..).zip(&instance.disks).filter(|it| op.disks.is_empty() || op.disks.contains(&it.0));
+    let pair = |(index, disk): (u32, &Disk)| {
+        let value = |key: &str| found.config.get("instance", &format!("disk{index}_{key}"));
+        let from = value("dump").unwrap_or_default();
+        // After disks were removed, an index may belong to another disk.
+        let is_other = |it: &&Disk| {
+            it.uuid != disk.uuid && value("origin") == Some(&it.lasting_id().to_string())
+        };
+        if let Some(other) = instance.disks.iter().find(is_other) {
+            return Err(wrong_input(format!(
+                "disk {index} of the backup is now disk {}; restore it into a new instance",
+                other.index
+            )));
+        }
+        let (own, bytes) = (disk.uuid.to_string(), found.dump_bytes.get(from).copied());
+        let is_same = value("origin") == Some(&disk.lasting_id().to_string());
+        if !is_same && is_stored(disk) {
+            return Err(wrong_input(format!(
+                "disk {index} had another index in the backup; restore it into a new instance"
+            )));
+        }
+        // A disk never shrinks, but its storage may have rounded it up.
+        if let Some(bytes) = bytes.filter(|bytes| own != from && *bytes > disk.size.bytes()) {
+            let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
+            return Err(wrong_input(text + "; grow it first"));
+        }
+        if FirmwareDisk::named(value("name")) != disk.firmware() {
+            return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
+        }
+        if !is_same && value("name") != disk.name.as_deref() {
+            let [stored, own] =
+                [value("name"), disk.name.as_deref()].map(|name| name.unwrap_or("none"));
+            return Err(wrong_input(format!(
+                "disk {index} has the name {own}, but the name {stored} in the backup; if it \
+                 is the right one, rename it with `gnt-instance modify --disk \
+                 {index}:modify,name={stored}`"
+            )));
+        }
+        Ok((instance.volume(disk, instance.primary), from.to_owned()))
+    };
+    chosen.map(pair).collect()
+}
+
+impl LogicalUnit for BackupRestoreDisks {
+    /// The node, the verification, and the restore of each disk.
+    type Plan = (NodeUuid, Task, Vec<(Volume, Task)>);
+
+    fn arguments(&self) -> Result<(), Fault> {
+        backup_id(self.backup.as_ref()).map(drop)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        locks_with_instance(state, self.repository.as_ref(), &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.push((instance.primary, question(self, state)?.into()));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let instance = guest::find(state, &self.instance_name)?;
+        let (node, name) = (guest::primary(state, instance)?, &instance.name);
+        // The watcher must not start a guest whose restore has failed halfway.
+        if instance.admin_state == AdminState::Up
+            || guest::running(facts, instance, node)?.is_some()
+        {
+            return Err(wrong_state(format!("instance {name} is not stopped; shut it down first")));
+        }
+        // Another cluster may be reading its disks, and no serial would tell that they changed.
+        guest::not_offline(instance)?;
+        check_writable(instance)?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let found = need(facts, node, &question(self, state)?)?;
+        let (id, source) = (BackupId(found.stamp), self.source.as_ref().unwrap_or(name));
+        let pairs = pairs(self, instance, found)?;
+        let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
+        let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
+        let words = ["verify the backup".to_owned(), format!("Verifying backup {id}")];
+        let verify =
+            Task::new((node.uuid, guest::derived(facts, "verify", 0)), repository, verify, words);
+        let restore = |(disk, from): (Volume, String)| {
+            let (instance, index, target) = (source.clone(), disk.index, Box::new(disk.clone()));
+            let action =
+                BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
+            let words = [format!("restore disk {index}"), format!("Restoring disk {index}")];
+            let work = guest::derived(facts, "restore", index);
+            (disk, Task::new((node.uuid, work), repository, action, words))
+        };
+        Ok((node.uuid, verify, pairs.into_iter().map(restore).collect()))
+    }
+
+    fn steps(&self, (node, verify, disks): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let replicas = Replicas::among(disks.iter().map(|it| it.0.clone()).collect(), *node);
+        let record = |damage| {
+            let uuids = disks.iter().map(|(disk, _)| disk.uuid).collect();
+            disks.first().map(|(first, _)| disk_damage::record(first.instance, uuids, damage))
+        };
+        let writes = disks.iter().flat_map(|(_, task)| task.steps(done)).collect();
+        let mut steps = verify.steps(done);
+        steps.extend(record(Some(DiskDamage::PartlyRestored)));
+        steps.extend(replicas.written(writes));
+        steps.extend(record(None));
+        steps
+    }
+}

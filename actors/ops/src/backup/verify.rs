@@ -1,0 +1,42 @@
+//! OP_BACKUP_VERIFY.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::BackupVerify;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use crate::repository::{Task, backup_id, find};
+use crate::steps::guest;
+use crate::{LogicalUnit, master, one_stage};
+
+impl LogicalUnit for BackupVerify {
+    type Plan = Task;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        backup_id(self.backup.as_ref()).map(drop)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let name = &find(state, self.repository.as_ref())?.name;
+        Ok(one_stage([(LockName::repository(name), LockMode::Shared)]))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
+        let (repository, id) =
+            (find(state, self.repository.as_ref())?, backup_id(self.backup.as_ref())?);
+        let action =
+            BackupAction::Verify { instance: self.instance_name.clone(), id, disks: vec![] };
+        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        let says = format!("Verifying backups in repository {}", repository.name);
+        Ok(Task::new(work, repository, action, ["verify the backups".to_owned(), says]))
+    }
+
+    fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {
+        task.steps(done)
+    }
+}

@@ -1,0 +1,29 @@
+//! OP_CLUSTER_ACTIVATE_MASTER_IP (rows O14, C29).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::ClusterActivateMasterIp;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::master_ip::{self, Plan};
+use crate::{LogicalUnit, one_stage};
+
+impl LogicalUnit for ClusterActivateMasterIp {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    /// Shared, and not exclusively as in Ganeti: nothing that other jobs do has to end for it.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        master_ip::switch(state, None)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        plan.steps("activate the master IP")
+    }
+}

@@ -1,0 +1,30 @@
+//! OP_CLUSTER_DEACTIVATE_MASTER_IP (rows O15, C30).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::ClusterDeactivateMasterIp;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::master_ip::{self, Plan};
+use crate::{LogicalUnit, one_stage};
+
+impl LogicalUnit for ClusterDeactivateMasterIp {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    /// Shared, and not exclusively as in Ganeti: nothing that other jobs do has to end for it.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    /// As in Ganeti, the next master has it again.
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        master_ip::switch(state, Some(state.reign))
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        plan.steps("deactivate the master IP")
+    }
+}

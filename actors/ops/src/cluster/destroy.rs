@@ -1,0 +1,76 @@
+//! OP_CLUSTER_DESTROY (rows O2, C7).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::ClusterDestroy;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// Name of the master, the opcode's answer.
+    master: String,
+}
+
+impl LogicalUnit for ClusterDestroy {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(big_lock())
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
+        let others: Vec<&str> = state
+            .nodes
+            .values()
+            .filter(|node| Some(node.uuid) != state.master)
+            .map(|node| node.name.as_str())
+            .collect();
+        if !others.is_empty() {
+            return refuse(format!(
+                "the cluster still has {} other nodes, remove them first: {}",
+                others.len(),
+                others.join(", ")
+            ));
+        }
+        if !state.instances.is_empty() {
+            return refuse(format!(
+                "the cluster still has {} instances, remove them first",
+                state.instances.len()
+            ));
+        }
+        state.check_nothing_detached(None)?;
+        let master = state.master.and_then(|master| state.nodes.get(&master));
+        Ok(Plan { master: master.map(|node| node.name.to_string()).unwrap_or_default() })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let hook = Hook::on("cluster-destroy", HookObject::Cluster, Vec::new());
+        Some(Hook { leaving: state.master, ..hook })
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.cluster()
+    }
+
+    fn steps(&self, _plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        vec![Step::new("destroy the cluster", Act::change(ConfigDelta::ClusterDestroy))]
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.master.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests;

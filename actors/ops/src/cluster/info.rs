@@ -1,0 +1,16 @@
+//! OP_CLUSTER_QUERY (row O3).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::ClusterQuery;
+use gantry_model::rpc::facts::Facts;
+
+use crate::master;
+use crate::read_only::Inquiry;
+use crate::steps::guest;
+
+impl Inquiry for ClusterQuery {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+        Ok(gantry_model::compat::cluster(guest::cluster(state)?, master(state)?))
+    }
+}

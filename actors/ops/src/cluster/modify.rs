@@ -1,0 +1,159 @@
+//! OP_CLUSTER_SET_PARAMS (rows O12, C26). It calculates the cluster as it is to be, and stores it
+//! whole: a new setting needs one line in [`settings`].
+
+mod automatic;
+mod defaults;
+mod guests;
+mod settings;
+mod storage;
+mod usable;
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Cluster;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::opcodes::{ClusterSetParams, SubmittedJobs};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::master_ip;
+use crate::allocator::check_name;
+use crate::node::Promoted;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// As it is to be, with its old serial.
+    cluster: Box<Cluster>,
+    promoted: Promoted,
+    changes_master_ip: bool,
+    /// The nodes whose replicas get another fencing policy.
+    replica_nodes: BTreeSet<NodeUuid>,
+    /// Changes outside of the cluster's own settings.
+    others: Vec<ConfigDelta>,
+    /// For the job's log.
+    lines: Vec<String>,
+}
+
+impl LogicalUnit for ClusterSetParams {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text: &str| Err(Fault::new(FaultCode::WrongInput, text));
+        if *self == Self::default() {
+            return refuse("Please pass at least one modification");
+        }
+        if self.candidate_pool_size == Some(0) {
+            return refuse(
+                "candidate_pool_size is 0, it must be at least 1 because the master is a candidate",
+            );
+        }
+        let jobs = [
+            ("max_running_jobs", self.max_running_jobs),
+            ("max_jobs_per_user", self.max_jobs_per_user),
+            ("max_tracked_jobs", self.max_tracked_jobs),
+        ];
+        if let Some((field, _)) = jobs.iter().find(|(_, jobs)| *jobs == Some(0)) {
+            return refuse(&format!("{field} is 0, it must be at least 1"));
+        }
+        settings::check_images(self)?;
+        let named = self.default_iallocator.as_ref().filter(|name| !name.is_empty());
+        check_name("default_iallocator", named)
+    }
+
+    /// The nodes exclusively, and not shared as in Ganeti: two that fill the pool at once would
+    /// fill it twice. Nothing else needs them.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        let fills = self.candidate_pool_size.is_some();
+        let nodes = fills.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive));
+        // No instance may be on its way that uses what is being disabled.
+        let disables = self.enabled_hypervisors.is_some() || self.enabled_disk_templates.is_some();
+        let instances = disables.then(|| (LockName::set(LockLevel::Instance), LockMode::Shared));
+        let settings = (LockName::settings(), LockMode::Exclusive);
+        Ok(one_stage([settings].into_iter().chain(instances).chain(nodes)))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let cluster = master_ip::cluster(state)?;
+        let mut queries = usable::queries(self, state);
+        queries.extend(storage::queries(state, cluster, &settings::changed(self, cluster)?));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let cluster = master_ip::cluster(state)?;
+        let mut new = settings::changed(self, cluster)?;
+        let (master_ip, lines) = master_ip::modified(self, state)?.unzip();
+        let mut lines = lines.unwrap_or_default();
+        if let Some(master_ip) = &master_ip {
+            new.settings.set_master_ip(master_ip);
+        }
+        lines.extend(storage::check(state, facts, cluster, &new)?);
+        lines.extend(defaults::change(self, state, cluster, &mut new)?);
+        lines.extend(usable::check(self, state, facts)?);
+        if self.auto_failover == Some(true) {
+            lines.extend(automatic::check(state)?);
+        }
+        let mut promoted = Promoted::default();
+        if let Some(size) = self.candidate_pool_size {
+            promoted = Promoted::to_size(state, size, &BTreeSet::new());
+            lines.extend(promoted.line());
+            let now = state.pool_without(&BTreeSet::new()).now;
+            if promoted.is_empty() && now > size as usize {
+                lines.push(format!(
+                    " - INFO: Note: more nodes are candidates ({now}) than desired ({size})"
+                ));
+            }
+        }
+        let mut others = guests::private_defaults(self, state, &new)?;
+        others.extend(guests::communication(self, state, &mut new)?);
+        let changes_master_ip = master_ip.is_some();
+        let replica_nodes =
+            if self.auto_failover.is_some() { automatic::writers(state) } else { BTreeSet::new() };
+        Ok(Plan {
+            cluster: Box::new(new),
+            replica_nodes,
+            promoted,
+            changes_master_ip,
+            others,
+            lines,
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let master = state.master.into_iter().collect();
+        Some(Hook::on("cluster-modify", HookObject::Cluster, master))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.cluster().set("NEW_VG_NAME", self.vg_name.as_deref().unwrap_or("None"))
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let (expected, cluster) = (plan.cluster.serial, plan.cluster.clone());
+        let mut deltas = vec![ConfigDelta::ClusterSet { expected, cluster }];
+        deltas.extend(plan.promoted.deltas());
+        deltas.extend(plan.others.iter().cloned());
+        let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
+        let modify = Step::new("modify the cluster", Act::Config(deltas)).says_if(lines).settles();
+        let follow = plan.changes_master_ip.then(master_ip::follow);
+        let reports = plan.replica_nodes.iter().copied().map(crate::steps::mirror::report_step);
+        std::iter::once(modify).chain(follow).chain(reports).chain(plan.promoted.steps()).collect()
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let submits = plan.others.iter().any(|it| matches!(it, ConfigDelta::JobsSubmit(_)));
+        Ok(submits.then(SubmittedJobs::default))
+    }
+}
+
+#[cfg(test)]
+mod tests;

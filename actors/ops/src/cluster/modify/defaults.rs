@@ -1,0 +1,124 @@
+//! Other defaults of parameters, and another policy of instances.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, NicParams};
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::ClusterSetParams;
+
+use crate::instance::newly_violating;
+use crate::steps::parameters::check_templates;
+use crate::steps::{firmware, guest};
+use crate::{some_names, wrong_input};
+
+/// Puts the values that the opcode asks for into `new`. Returns lines for the job's log.
+///
+/// # Errors
+/// When a value is wrong, or an instance could not have it.
+pub(super) fn change(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    old: &Cluster,
+    new: &mut Cluster,
+) -> Result<Vec<String>, Fault> {
+    if let Some(change) = &op.hvparams {
+        new.hvparams = change.over(&old.hvparams);
+        new.hvparams.check().map_err(wrong_input)?;
+        if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware
+            || new.hvparams.kvm.tpm != old.hvparams.kvm.tpm
+        {
+            let mut instances = state.instances.values();
+            instances.try_for_each(|it| firmware::check(it, &new.hvparams_of(it)))?;
+        }
+    }
+    if op.os_hvp.is_some() || (op.hvparams.is_some() && !new.settings.os.hvparams.is_empty()) {
+        check_for_systems(state, old, new)?;
+    }
+    if let Some(change) = &op.beparams {
+        new.beparams = change.over(&old.beparams);
+        let (minmem, maxmem) = (new.beparams.minmem, new.beparams.maxmem);
+        if let Some(name) = new.beparams.nothing() {
+            return Err(wrong_input(format!("backend parameter {name} must not be 0")));
+        }
+        if minmem > maxmem {
+            let text = format!("beparams: minmem {minmem} MiB is more than maxmem {maxmem} MiB");
+            return Err(wrong_input(text));
+        }
+    }
+    if let Some(change) = &op.nicparams {
+        new.nicparams = change.over(&old.nicparams);
+        new.nicparams.check(None, false).map_err(wrong_input)?;
+        check_interfaces(state, &new.nicparams)?;
+    }
+    change_policy(op, state, old, new)
+}
+
+/// The defaults of each OS must go together, and must not keep an instance from starting.
+fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Result<(), Fault> {
+    for os in new.settings.os.hvparams.keys() {
+        new.hypervisor_defaults(os)
+            .check()
+            .map_err(|error| wrong_input(format!("OS {os}: {error}")))?;
+    }
+    for instance in state.instances.values() {
+        if let Err(fault) = guest::check_parameters(new, instance)
+            && guest::check_parameters(old, instance).is_ok()
+        {
+            return Err(wrong_input(format!("instance {}: {}", instance.name, fault.one_line())));
+        }
+    }
+    Ok(())
+}
+
+/// An interface without a network, mode or link of its own gets the new one.
+fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
+    for instance in state.instances.values() {
+        for (number, nic) in instance.nics.iter().enumerate().filter(|(_, it)| it.network.is_none())
+        {
+            nic.nicparams.over(defaults).check(nic.ip, true).map_err(|error| {
+                let name = &instance.name;
+                wrong_input(format!(
+                    "Cannot apply the change: interface {number} of instance {name} would become \
+                     invalid: {error}"
+                ))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+fn change_policy(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    old: &Cluster,
+    new: &mut Cluster,
+) -> Result<Vec<String>, Fault> {
+    let mut change = op.ipolicy.clone().unwrap_or_default();
+    let mut lines = Vec::new();
+    if let Some(allowed) = &change.disk_templates {
+        check_templates(new, allowed)?;
+    } else if let Some(enabled) = &op.enabled_disk_templates {
+        // The policy allows a newly enabled template; templates that it forbade stay forbidden.
+        let is_allowed =
+            |it| old.policy.disk_templates.contains(it) || !old.enabled_disk_templates.contains(it);
+        let allowed: Vec<_> = enabled.iter().filter(|it| is_allowed(*it)).copied().collect();
+        let names = some_names(&allowed).filter(|_| allowed != old.policy.disk_templates);
+        lines.extend(names.map(|names| format!(" - INFO: The instance policy now allows {names}")));
+        change.disk_templates = Some(allowed);
+    } else if op.ipolicy.is_none() {
+        return Ok(lines);
+    }
+    new.policy = change.over(&old.policy).map_err(wrong_input)?;
+    let policies: BTreeMap<_, _> = (state.groups.values())
+        .map(|group| {
+            (group.uuid, [&old.policy, &new.policy].map(|it| group.settings.policy.limits_over(it)))
+        })
+        .collect();
+    let instances = state.instances.values().filter_map(|instance| {
+        let [before, after] = policies.get(&state.group_of(instance.primary)?)?;
+        Some((instance.as_ref(), before, after))
+    });
+    lines.extend(newly_violating(instances, old));
+    Ok(lines)
+}

@@ -1,0 +1,100 @@
+//! What guests are told: private defaults of OS parameters, and the network of the metadata
+//! service (P58).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::images::image_of;
+use gantry_model::config::metadata::SERVICE_ADDRESS;
+use gantry_model::config::os::whole;
+use gantry_model::config::{Cluster, NicMode};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::messages::NewJob;
+use gantry_model::names::NetworkName;
+use gantry_model::opcodes::{
+    ClusterSetParams, NetworkAdd, NetworkConnect, OpRequest, PARAMETER_DEFAULT,
+};
+
+use crate::image::not_hidden;
+use crate::instance::OS_IMAGE;
+use crate::wrong_input;
+
+pub(super) fn private_defaults(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    new: &Cluster,
+) -> Result<Vec<ConfigDelta>, Fault> {
+    let (mut deltas, mut all) = (Vec::new(), state.os_private.clone());
+    for (os, changes) in op.osparams_private_cluster.iter().flatten() {
+        super::settings::check_os_name("osparams_private_cluster", os)?;
+        if let Some(name) = changes.names().find(|it| image_of(os).is_some() || *it == OS_IMAGE) {
+            return Err(not_hidden(name));
+        }
+        let old = state.os_private.get(os).cloned().unwrap_or_default();
+        let parameters = old.with(changes).without_value(PARAMETER_DEFAULT);
+        all.insert(os.clone(), parameters.clone());
+        deltas.push(ConfigDelta::OsPrivate { os: os.clone(), parameters });
+    }
+    for (os, private) in &all {
+        let public = new.settings.os.parameters.iter().filter(|it| whole(it.0) == whole(os));
+        if let Some(name) = public.flat_map(|it| it.1.keys()).find(|name| private.contains(name)) {
+            return Err(wrong_input(format!(
+                "parameter {name} of OS {os} cannot have both a public and a private default; \
+                 remove one with {name}=default"
+            )));
+        }
+    }
+    Ok(deltas)
+}
+
+fn network_add(network_name: NetworkName) -> NetworkAdd {
+    NetworkAdd {
+        network_name,
+        network: "169.254.0.0/16".parse().ok(),
+        gateway: None,
+        network6: None,
+        gateway6: None,
+        mac_prefix: "52:54:00".parse().ok(),
+        add_reserved_ips: Vec::from_iter(SERVICE_ADDRESS.to_string().parse().ok()),
+        add_pools: Vec::new(),
+        conflicts_check: true,
+        tags: Vec::new(),
+    }
+}
+
+/// Sets the network, and submits the job that creates it and connects it to all groups.
+pub(super) fn communication(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    new: &mut Cluster,
+) -> Result<Option<ConfigDelta>, Fault> {
+    let Some(given) = &op.instance_communication_network else { return Ok(None) };
+    new.settings.communication_network = None;
+    if given.is_empty() {
+        return Ok(None);
+    }
+    let refuse = |why: String| wrong_input(format!("instance_communication_network: {why}"));
+    let name = given.parse::<NetworkName>().map_err(|error| refuse(error.to_string()))?;
+    new.settings.communication_network = Some(name.clone());
+    let known = state.find_network(&name).ok();
+    let is_link_local = |range: String| range.starts_with("169.254.");
+    if known.is_some_and(|it| !it.subnet.is_some_and(|it| is_link_local(it.to_string()))) {
+        return Err(refuse(format!("network {name} exists, but is not within 169.254.0.0/16")));
+    }
+    let mut ops =
+        Vec::from_iter(known.is_none().then(|| OpRequest::from(network_add(name.clone()))));
+    for group in state.groups.values() {
+        match known.and_then(|network| group.networks.get(&network.uuid)) {
+            Some(params) if params.mode == NicMode::Routed => {}
+            Some(_) => return Err(refuse(format!("{name} is not routed in group {}", group.name))),
+            None => ops.push(OpRequest::from(NetworkConnect {
+                group_name: group.name.clone(),
+                network_name: name.clone(),
+                network_mode: NicMode::Routed,
+                network_link: String::new(),
+                network_vlan: String::new(),
+                conflicts_check: true,
+            })),
+        }
+    }
+    Ok((!ops.is_empty()).then(|| ConfigDelta::JobsSubmit(vec![NewJob { ops }])))
+}

@@ -1,0 +1,90 @@
+//! Enabling and disabling disk templates and hypervisors, and another directory or volume group.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::{Cluster, DiskTemplate, Instance, Node};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+
+use super::usable::hosts;
+use crate::{need, some_names, wrong_input, wrong_state};
+
+/// The templates that are new or get another pool, each with its pool.
+fn new_pools<'a>(
+    old: &'a Cluster,
+    new: &'a Cluster,
+) -> impl Iterator<Item = (DiskTemplate, &'a str)> {
+    let stored = new.enabled_disk_templates.iter().filter(|it| it.rules().kind != DiskKind::Record);
+    stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
+        !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
+    })
+}
+
+pub(super) fn queries(
+    state: &ClusterState,
+    old: &Cluster,
+    new: &Cluster,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
+    let of_nodes = pools.flat_map(|(template, pool)| {
+        let queries = [Question::storage_room(template, pool).into(), FactQuery::Node];
+        hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
+    });
+    of_nodes.collect()
+}
+
+/// A node only reports the free space of directories that it lists, not of those below them.
+fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault> {
+    if need(facts, node, &Question::node())?.pools.iter().any(|pool| pool.name == directory) {
+        return Ok(());
+    }
+    Err(wrong_state(format!(
+        "node {}: add the line {directory} to the file file-storage-paths in its state directory; \
+         it must not be below the old directory",
+        node.name
+    )))
+}
+
+/// Refuses to disable what is in use, and a pool that a node lacks. Returns warnings.
+pub(super) fn check(
+    state: &ClusterState,
+    facts: &Facts,
+    old: &Cluster,
+    new: &Cluster,
+) -> Result<Vec<String>, Fault> {
+    let unused = |field: &str, uses: &dyn Fn(&Instance) -> bool| {
+        let users = state.instances.values().filter(|instance| uses(instance));
+        some_names(users.map(|instance| &instance.name)).map_or(Ok(()), |names| {
+            Err(wrong_state(format!(
+                "{field}: these instances use what would be disabled: {names}"
+            )))
+        })
+    };
+    if new.enabled_hypervisors != old.enabled_hypervisors {
+        unused("enabled_hypervisors", &|it| !new.enabled_hypervisors.contains(&it.hypervisor()))?;
+    }
+    if new.enabled_disk_templates != old.enabled_disk_templates {
+        let enabled = &new.enabled_disk_templates;
+        unused("enabled_disk_templates", &|it| !enabled.contains(&it.disk_template))?;
+    }
+    let mut warnings = Vec::new();
+    for (template, pool) in new_pools(old, new) {
+        if pool.is_empty() {
+            let what = if template.is_files() { "directory" } else { "volume group (--vg-name)" };
+            return Err(wrong_input(format!("disk template {template} needs a {what}")));
+        }
+        let question = Question::storage_room(template, pool);
+        for node in hosts(state) {
+            match (need(facts, node, &question), facts.get(node.uuid, question.query())) {
+                (Ok(_), _) if template.is_files() && pool != (template.rules().pool)(old) => {
+                    check_listed(facts, node, pool)?;
+                }
+                (Ok(_), _) => {}
+                (Err(fault), Some(Fact::No { .. })) => return Err(fault),
+                (Err(fault), _) => warnings.push(format!(" - WARNING: {}", fault.message)),
+            }
+        }
+    }
+    Ok(warnings)
+}

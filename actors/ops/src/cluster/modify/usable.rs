@@ -1,0 +1,139 @@
+//! Whether nodes can use the new defaults. Kernels, programs and their users belong to the nodes.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::PORT_FIRST;
+use gantry_model::config::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::params::{BootDevice, HvParams, HypervisorKind, HypervisorParams, KvmParams};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::units::MiB;
+use uuid::Uuid;
+
+use crate::{need, os};
+
+/// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
+/// nodes.
+const MEMORY: MiB = MiB(64);
+
+/// The most CPUs of that guest, and of any PC under QEMU.
+const VCPUS_MAX: u32 = 255;
+
+/// What nodes are asked about these changes.
+pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
+    let guest = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster));
+    let of_nodes = guest.into_iter().flat_map(|guest| {
+        hosts(state).map(move |node| (node.uuid, Question::can_run(guest.clone()).into()))
+    });
+    let allocator =
+        allocator_question(op).and_then(|question| Some((state.master?, question.into())));
+    let definitions = state.master.filter(|_| sets_os_defaults(op));
+    of_nodes.chain(allocator).chain(definitions.map(|it| (it, FactQuery::OsDefinitions))).collect()
+}
+
+fn sets_os_defaults(op: &ClusterSetParams) -> bool {
+    op.osparams.is_some() || op.osparams_private_cluster.is_some()
+}
+
+/// Refuses what no node can use. Returns a warning for each node that cannot, or does not answer.
+pub(super) fn check(
+    op: &ClusterSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<Vec<String>, Fault> {
+    let master = state.master.and_then(|master| state.nodes.get(&master));
+    if let (Some(question), Some(master)) = (allocator_question(op), master) {
+        need(facts, master, &question)?;
+    }
+    if let Some(master) = master.filter(|_| sets_os_defaults(op)) {
+        os::check_defaults(op, need(facts, master, &Question::os_definitions())?)?;
+    }
+    let Some(guest) = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster)) else {
+        return Ok(Vec::new());
+    };
+    let question = Question::can_run(guest);
+    let mut reasons = Vec::new();
+    let (mut n_hosts, mut n_refusals) = (0, 0);
+    for node in hosts(state) {
+        n_hosts += 1;
+        if let Err(fault) = need(facts, node, &question) {
+            let answer = facts.get(node.uuid, question.query());
+            n_refusals += usize::from(matches!(answer, Some(Fact::No { .. })));
+            reasons.push(fault.message);
+        }
+    }
+    // A bridge is often created after it has been configured.
+    if n_hosts > 0 && n_refusals == n_hosts && op.hvparams.is_some() {
+        let text = format!("hvparams: no node can use these values: {}", reasons.join("; "));
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    let warning = |reason| format!(" - WARNING: Guests with these defaults cannot start: {reason}");
+    Ok(reasons.into_iter().map(warning).collect())
+}
+
+/// The nodes that can be asked, and may run guests.
+pub(super) fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
+    state.nodes.values().map(AsRef::as_ref).filter(|node| node.vm_capable && !node.offline)
+}
+
+/// A guest that has nothing of its own: all its parameters are the new defaults of kvm.
+fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
+    let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
+    let nic = op.nicparams.clone().map(|nicparams| {
+        let (uuid, mac) = (NicUuid(Uuid::nil()), "aa:00:00:00:00:00".to_owned());
+        Defaults::of(cluster).filled(&Nic {
+            uuid,
+            mac,
+            ip: None,
+            name: None,
+            network: None,
+            nicparams,
+        })
+    });
+    // A routed interface needs the address of an instance.
+    let nic = nic.filter(|nic| nic.nicparams.mode != Some(NicMode::Routed));
+    if (change.is_none() && nic.is_none())
+        || !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm)
+    {
+        return None;
+    }
+    let mut kvm =
+        change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm;
+    // Interfaces belong to instances, so a default cannot be blamed for their absence.
+    if nic.is_none() && kvm.boot_order == BootDevice::Network {
+        kvm.boot_order = BootDevice::Disk;
+    }
+    let vcpus = fitting_vcpus(&kvm);
+    Some(GuestSpec {
+        instance: InstanceUuid(Uuid::nil()),
+        name: InstanceName::new("defaults").ok()?,
+        hvparams: HvParams::from(kvm),
+        memory: MEMORY,
+        vcpus,
+        disks: Vec::new(),
+        nics: nic.into_iter().collect(),
+        epoch: RunEpoch(1),
+        network_port: Some(PORT_FIRST),
+        tags: Vec::new(),
+        networks: Default::default(),
+        places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
+        cpu_level: 0,
+        cloud_init: None,
+        metadata: None,
+        uid_pool: super::settings::changed(op, cluster).ok()?.settings.uid_pool,
+    })
+}
+
+/// The fewest CPUs that go with the topology and the mask. Instances choose their own number.
+fn fitting_vcpus(kvm: &KvmParams) -> u32 {
+    (1..=VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
+}
+
+fn allocator_question(op: &ClusterSetParams) -> Option<Question<()>> {
+    let program = op.default_iallocator.as_ref().filter(|name| !name.is_empty())?;
+    Some(Question::has_allocator(program))
+}

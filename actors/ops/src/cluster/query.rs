@@ -1,0 +1,48 @@
+//! OP_QUERY (row O17). As in Ganeti, the tables that a client can ask for are not jobs.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::messages::{ClusterInfo, Versions};
+use gantry_model::opcodes::Query;
+use gantry_model::query::Resource;
+use gantry_model::rpc::facts::Facts;
+
+use crate::read_only::Inquiry;
+use crate::steps::guest;
+use crate::{master, wrong_input};
+
+impl Inquiry for Query {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+        if self.what != "cluster" {
+            return Err(wrong_input(
+                "what must be cluster; other tables have queries, or OP_OS_DIAGNOSE",
+            ));
+        }
+        let info = ClusterInfo {
+            cluster: guest::cluster(state)?.as_ref().clone(),
+            master: master(state)?.as_ref().clone(),
+            groups: Vec::new(),
+            reign: state.reign,
+            revision: state.revision,
+            software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            architecture: std::env::consts::ARCH.to_owned(),
+            versions: Versions {
+                protocol: gantry_link::protocol_version().into(),
+                configuration: state.level,
+                ..Versions::default()
+            },
+            level: Default::default(),
+            holders: Default::default(),
+            master_ip: Default::default(),
+            unheard: Vec::new(),
+            detached: Vec::new(),
+        };
+        let table = gantry_engine::query::configured(
+            state,
+            Some(&info),
+            Resource::Cluster,
+            (&self.fields, &[]),
+        )?;
+        Ok(gantry_model::compat::table(table))
+    }
+}

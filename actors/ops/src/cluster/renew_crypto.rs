@@ -1,0 +1,241 @@
+//! OP_CLUSTER_RENEW_CRYPTO (rows O16, C27, P65): new certificates, and a new authority if wanted.
+//!
+//! Nothing is stopped. With a new authority: (a) it is made and believed beside the old one, (b)
+//! every node believes both, (c) it signs, and every node gets a certificate of it, (d) the old one
+//! is believed only of nodes that could not be reached, and only to renew, (e) the others stop
+//! believing it. Without, only (c). A node that does not answer is no reason to fail: it renews by
+//! itself when it comes back. The master is: nobody could come back to it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::ClusterRenewCrypto;
+use gantry_model::rpc::calls::{NodeCall, NodeRenewCertificate, NodeTrust};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::units::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{LogicalUnit, need, one_stage};
+
+const NEW_KEY: &str =
+    "* cluster.key was replaced; save the new one with `gantry state export --cluster-key`";
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The master, which cannot be left out.
+    master: Member,
+    /// The others that are to be asked.
+    nodes: Vec<Member>,
+    /// Nodes that are marked offline: not asked.
+    offline: Vec<Member>,
+    /// The authority that signs now.
+    signing: AuthorityRecord,
+    /// The one that takes its place, and its key.
+    successor: Option<(AuthorityRecord, SealedSecret)>,
+    /// Certificates made before this are not new.
+    issued_from: Timestamp,
+    /// Every step says what it does.
+    verbose: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Member {
+    uuid: NodeUuid,
+    name: NodeName,
+}
+
+impl LogicalUnit for ClusterRenewCrypto {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text: &str| Err(Fault::new(FaultCode::WrongInput, text));
+        if self.renew_ssh_keys || self.ssh_key_type.is_some() || self.ssh_key_bits.is_some() {
+            return refuse(
+                "ssh keys cannot be renewed: nodes use certificates and have no ssh keys",
+            );
+        }
+        if !self.node_certificates && !self.cluster_certificate {
+            return refuse("nothing to renew: ask for node or cluster certificates");
+        }
+        Ok(())
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let nodes = state.nodes.keys();
+        Ok(one_stage(nodes.map(|node| (LockName::node(*node), LockMode::Exclusive))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let master = crate::master(state)?.uuid;
+        let wanted = self.cluster_certificate.then_some((master, FactQuery::NewAuthority));
+        Ok(wanted.into_iter().collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let master = crate::master(state)?;
+        let Some(signing) = state.trust.signing.clone() else {
+            return Err(Fault::new(FaultCode::WrongState, "the cluster has no authority"));
+        };
+        let mut successor = None;
+        if self.cluster_certificate {
+            may_replace_authority(state)?;
+            successor = Some(need(facts, master, &Question::new_authority())?.clone());
+        }
+        let others = state.nodes.values().filter(|node| node.uuid != master.uuid);
+        let (offline, online): (Vec<_>, Vec<_>) = others.partition(|node| node.offline);
+        Ok(Plan {
+            master: member(master),
+            nodes: online.into_iter().map(member).collect(),
+            offline: offline.into_iter().map(member).collect(),
+            signing,
+            successor,
+            issued_from: facts.now,
+            verbose: self.verbose,
+        })
+    }
+
+    /// Who is pending is known only after everybody has been asked to renew.
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Some((successor, secret)) = &plan.successor else {
+            return renewals(plan, &plan.signing);
+        };
+        let mut steps = vec![add_authority(plan, successor, secret)];
+        let both = format!("{}{}", plan.signing.certificate, successor.certificate);
+        let everybody = std::iter::once(&plan.master).chain(&plan.nodes);
+        steps.extend(everybody.map(|node| believe(plan, node, &both, "both authorities")));
+        steps.push(switch(plan, successor));
+        steps.extend(renewals(plan, successor));
+        let left_behind = not_renewed(plan, done);
+        steps.push(retire(plan, &left_behind));
+        let renewed = std::iter::once(&plan.master)
+            .chain(&plan.nodes)
+            .filter(|node| !left_behind.contains(&node.uuid));
+        let alone = &successor.certificate;
+        steps.extend(renewed.map(|node| {
+            // The old authority is retired: nothing can be taken back any more.
+            let step = believe(plan, node, alone, "only the new authority");
+            step.may_fail().undone_by(None)
+        }));
+        steps
+    }
+}
+
+fn believe(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
+    let call = |bundle: &str| Act::call(node.uuid, NodeTrust { bundle: bundle.to_owned() });
+    let name = format!("node {} believes {what}", node.name);
+    let line = plan.verbose.then(|| format!("  {name}"));
+    Step::new(name, call(bundle))
+        .undone_by(call(&plan.signing.certificate))
+        .may_fail_if(node.uuid != plan.master.uuid)
+        .says_if(line)
+}
+
+fn member(node: &Arc<Node>) -> Member {
+    Member { uuid: node.uuid, name: node.name.clone() }
+}
+
+/// One rotation at a time: a third authority would leave the first one's nodes with nobody.
+pub fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
+    if state.trust.other.is_some() {
+        let text = "the authority is already being replaced";
+        return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+    }
+    let Some(retiring) = &state.trust.retiring else { return Ok(()) };
+    let names: Vec<String> =
+        retiring.pending.iter().map(|node| state.name_of_node(*node)).collect();
+    let text = format!(
+        "nodes still have certificates from the previous authority; start or remove them first: {}",
+        names.join(", ")
+    );
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+fn trust(change: TrustChange) -> Act {
+    Act::change(ConfigDelta::Trust(Box::new(change)))
+}
+
+fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret) -> Step {
+    let (authority, secret) = (successor.clone(), secret.clone());
+    let fingerprint = successor.fingerprint.clone();
+    let offline: Vec<&str> = plan.offline.iter().map(|node| node.name.as_str()).collect();
+    let left_out = match offline.as_slice() {
+        [] => String::new(),
+        names => format!(" (offline, will renew when they are back: {})", names.join(", ")),
+    };
+    Step::new("add the new authority", trust(TrustChange::AuthorityAdd { authority, secret }))
+        .undone_by(trust(TrustChange::AuthorityDrop { fingerprint }))
+        .says(format!("* replacing the cluster's authority{left_out}\n{NEW_KEY}"))
+}
+
+fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
+    let to = |authority: &AuthorityRecord| {
+        trust(TrustChange::AuthoritySwitch { fingerprint: authority.fingerprint.clone() })
+    };
+    Step::new("sign with the new authority", to(successor)).undone_by(to(&plan.signing))
+}
+
+/// The master last: as long as it has its old certificate, whoever missed the bundle reaches it.
+fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
+    let order = plan.nodes.iter().chain(std::iter::once(&plan.master));
+    // Nothing takes it back: a node with a newer certificate than it had is not worse off.
+    let step = |node: &Member| {
+        let authority = authority.fingerprint.clone();
+        let call = NodeRenewCertificate { authority, issued_from: plan.issued_from };
+        Step::new(
+            format!("renew the certificate of node {}", node.name),
+            Act::call(node.uuid, call),
+        )
+        .may_fail_if(node.uuid != plan.master.uuid)
+        .says(format!("* new certificate for node {}", node.name))
+    };
+    order.map(step).collect()
+}
+
+/// Everybody of whom it is not known that it has a new certificate.
+fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
+    let has_renewed = |node: &&Member| {
+        done.iter().any(|record| {
+            let Act::Call { node: called, call } = &record.step.act else { return false };
+            *called == node.uuid
+                && matches!(**call, NodeCall::NodeRenewCertificate(_))
+                && matches!(record.result, Some(StepResult::Done(_)))
+        })
+    };
+    let asked = plan.nodes.iter().filter(|node| !has_renewed(node));
+    asked.chain(&plan.offline).map(|node| node.uuid).collect()
+}
+
+fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
+    let fingerprint = plan.signing.fingerprint.clone();
+    let names: Vec<&str> = plan
+        .nodes
+        .iter()
+        .chain(&plan.offline)
+        .filter(|node| pending.contains(&node.uuid))
+        .map(|node| node.name.as_str())
+        .collect();
+    let line = match names.as_slice() {
+        [] => "* the old authority is no longer trusted".to_owned(),
+        names => format!(
+            "* the old authority is only trusted for nodes that must still renew: {}",
+            names.join(", ")
+        ),
+    };
+    let act = trust(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
+    Step::new("retire the old authority", act).settles().says(line)
+}
+
+#[cfg(test)]
+mod tests;

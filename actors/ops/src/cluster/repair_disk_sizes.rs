@@ -1,0 +1,187 @@
+//! OP_CLUSTER_REPAIR_DISK_SIZES (rows O9, S168): records the sizes that disks really have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Lookup;
+use gantry_model::config::{Disk, Instance, Volume};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::opcodes::{ClusterRepairDiskSizes, ResizedDisk};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
+use gantry_model::verify::{Checkup, DiskDefect};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::verify::{Depth, Evidence};
+use crate::{LogicalUnit, log_entry, one_stage, verify};
+
+/// What was decided.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Plan {
+    changes: Vec<ConfigDelta>,
+    lines: Vec<String>,
+    /// The answer.
+    rows: Vec<ResizedDisk>,
+}
+
+fn instances<'a>(
+    op: &ClusterRepairDiskSizes,
+    state: &'a ClusterState,
+) -> Result<Vec<&'a Arc<Instance>>, Fault> {
+    op.instances.iter().try_for_each(|name| guest::find(state, name).map(drop))?;
+    let is_meant = |it: &&Arc<Instance>| op.instances.is_empty() || op.instances.contains(&it.name);
+    Ok(state.instances.values().filter(is_meant).collect())
+}
+
+/// Why the recorded size of a disk is left as it is.
+#[derive(Debug, thiserror::Error)]
+enum SkipReason {
+    #[error("it has not finished growing")]
+    Growing,
+    #[error("node {node}: it is offline")]
+    NodeOffline { node: String },
+    /// `reason` is what the node, or the link to it, has said.
+    #[error("node {node}: {reason}")]
+    NotExamined { node: String, reason: String },
+    #[error("node {node}: the disk is empty")]
+    Empty { node: String },
+    #[error("node {node}: the disk is missing")]
+    Missing { node: String },
+    #[error("its replicas differ; replace the smaller one with `gnt-instance replace-disks`")]
+    ReplicasDiffer,
+    #[error("it is too small and may have lost data; name the instance to accept that")]
+    TooSmall,
+}
+
+/// The size to record, or why it is not known.
+fn real_size(
+    state: &ClusterState,
+    evidence: &Evidence,
+    of: &Instance,
+    disk: &Disk,
+) -> Result<MiB, SkipReason> {
+    if disk.growth.is_some() {
+        return Err(SkipReason::Growing);
+    }
+    let mut sizes = Vec::new();
+    for uuid in of.nodes() {
+        let node = state.name_of_node(uuid);
+        let Some(examined) = evidence.examined.get(&uuid) else {
+            return Err(SkipReason::NodeOffline { node });
+        };
+        if let Some(reason) = examined.failure() {
+            return Err(SkipReason::NotExamined { node, reason: reason.to_owned() });
+        }
+        sizes.push(match examined.disks.get(&disk.uuid) {
+            None => disk.size,
+            Some(DiskDefect::Size(MiB(0))) => return Err(SkipReason::Empty { node }),
+            Some(DiskDefect::Size(size)) => *size,
+            Some(DiskDefect::Missing) => return Err(SkipReason::Missing { node }),
+            Some(DiskDefect::Unknown(reason)) => {
+                return Err(SkipReason::NotExamined { node, reason: reason.clone() });
+            }
+        });
+    }
+    let least = sizes.iter().copied().min().unwrap_or(disk.size);
+    match disk.template().is_mirrored() {
+        // A replicated disk is no larger than it was set up, whatever its volumes have.
+        true if least >= disk.size => Ok(disk.size),
+        true if sizes.iter().any(|size| *size != least) => Err(SkipReason::ReplicasDiffer),
+        _ => Ok(least),
+    }
+}
+
+impl LogicalUnit for ClusterRepairDiskSizes {
+    type Plan = Plan;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        instances(self, state)?;
+        let all = self.instances.is_empty().then(|| LockName::set(LockLevel::Instance));
+        let names = self.instances.iter().map(LockName::instance).chain(all);
+        Ok(one_stage(names.map(|name| (name, LockMode::Exclusive))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let mut all = BTreeMap::<NodeUuid, Checkup>::new();
+        let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
+        for instance in instances(self, state)? {
+            for node in instance.nodes().filter(is_online) {
+                // Looking for the disk of a provider attaches it.
+                let is_wanted = |disk: &Volume| {
+                    disk.template().features().lookup != Lookup::Attach
+                        || !self.instances.is_empty()
+                };
+                let disks = instance.volumes(node).into_iter().filter(is_wanted);
+                all.entry(node).or_default().disks.extend(disks);
+            }
+        }
+        Ok(all.into_iter().map(|(node, it)| (node, FactQuery::Checkup(Box::new(it)))).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (evidence, mut plan) = (Evidence::of_facts(state, facts, Depth::Live), Plan::default());
+        for instance in instances(self, state)? {
+            for disk in &instance.disks {
+                let subject = || format!("Disk {} of instance {}", disk.index, instance.name);
+                let size = real_size(state, &evidence, instance, disk).and_then(|size| {
+                    if size < disk.size && self.instances.is_empty() {
+                        Err(SkipReason::TooSmall)
+                    } else {
+                        Ok(size)
+                    }
+                });
+                match size {
+                    Ok(size) if size == disk.size => {}
+                    Ok(size) => {
+                        plan.lines.push(format!(
+                            " - INFO: {} has mismatched size, correcting: recorded {}, actual {}",
+                            subject(),
+                            disk.size.0,
+                            size.0
+                        ));
+                        plan.rows.push(ResizedDisk {
+                            instance: instance.name.clone(),
+                            index: disk.index,
+                            attribute: "size".to_owned(),
+                            size,
+                        });
+                        plan.changes.push(ConfigDelta::InstanceChange {
+                            instance: instance.uuid,
+                            expected: None,
+                            change: InstanceChange::DiskSize {
+                                disk: disk.uuid,
+                                size,
+                                growth: None,
+                            },
+                        });
+                    }
+                    Err(why) => {
+                        plan.lines.push(format!(" - WARNING: {} is skipped: {why}", subject()));
+                    }
+                }
+            }
+        }
+        Ok(plan)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        if plan.changes.is_empty() {
+            return Vec::from_iter(
+                plan.lines.first().map(|_| verify::report("report", &plan.lines)),
+            );
+        }
+        let step = Step::new("record the sizes", Act::Config(plan.changes.clone()));
+        vec![step.says_if(log_entry(&plan.lines)).settles()]
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
+    }
+}

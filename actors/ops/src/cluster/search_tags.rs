@@ -1,0 +1,17 @@
+//! OP_TAGS_SEARCH (row O63).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::{TagMatch, TagsSearch};
+use gantry_model::rpc::facts::Facts;
+
+use crate::read_only::Inquiry;
+use crate::wrong_input;
+
+impl Inquiry for TagsSearch {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+        let pattern = gantry_model::query::Pattern::new(&self.pattern).map_err(wrong_input)?;
+        let found = gantry_engine::query::search_tags(state, &pattern).into_iter();
+        Ok(found.map(|found| TagMatch { path: found.path, tag: found.tag }).collect())
+    }
+}

@@ -1,0 +1,48 @@
+//! OP_CLUSTER_VERIFY_CONFIG (row O5). Unlike Ganeti's it locks nothing: it reads one snapshot.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::ClusterVerifyConfig;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::verify::Wording;
+
+use crate::verify::Work;
+use crate::{LogicalUnit, one_stage, verify};
+
+impl LogicalUnit for ClusterVerifyConfig {
+    /// The lines, and whether there is no error among them.
+    type Plan = (Vec<String>, bool);
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let wording = Wording {
+            error_codes: self.error_codes,
+            ignored: &self.ignore_errors,
+            skipped: &[],
+            verbose: self.verbose,
+            simulate_errors: self.debug_simulate_errors,
+        };
+        let mut part = verify::config(state, &Work::default().and(state), facts.now)?;
+        verify::shorten(&mut part);
+        wording.apply(&mut part);
+        Ok((wording.lines(&part, facts.now), part.is_good()))
+    }
+
+    fn steps(&self, (lines, _): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
+        vec![verify::report("report the findings", lines)]
+    }
+
+    fn result(
+        &self,
+        (_, is_good): &Self::Plan,
+        _done: &[StepRecord],
+    ) -> Result<Self::Output, Fault> {
+        Ok(*is_good)
+    }
+}

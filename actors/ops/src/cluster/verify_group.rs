@@ -1,0 +1,110 @@
+//! OP_CLUSTER_VERIFY_GROUP (rows O6, X134): queries the nodes of a group, and runs the operator's
+//! own checks on them.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::hooks::{HookPlan, HookRun};
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::ClusterVerifyGroup;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord, StepResult};
+use gantry_model::verify::{Code, Finding, Problem, VerdictPart, Wording};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::verify::{Depth, Evidence};
+use crate::{Hook, HookEnv, HookObject, LogicalUnit, hooks, verify};
+
+const HOOK: &str = "cluster-verify";
+
+/// What was found, and the scripts that are still to run.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    lines: Vec<String>,
+    is_good: bool,
+    hooks: HookPlan,
+}
+
+fn wording(op: &ClusterVerifyGroup) -> Wording<'_> {
+    Wording {
+        error_codes: op.error_codes,
+        ignored: &op.ignore_errors,
+        skipped: &op.skip_checks,
+        verbose: op.verbose,
+        simulate_errors: op.debug_simulate_errors,
+    }
+}
+
+fn online_nodes(op: &ClusterVerifyGroup, state: &ClusterState) -> Result<Vec<NodeUuid>, Fault> {
+    let nodes = state.nodes_in(state.find_group(&op.group_name)?.uuid);
+    Ok(nodes.filter(|node| !node.offline).map(|node| node.uuid).collect())
+}
+
+/// The nodes on which scripts have failed. The job's log already has their output.
+fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> VerdictPart {
+    let failure = |(run, record): (&HookRun, &StepRecord)| {
+        let text = match record.result.as_ref()? {
+            StepResult::Done(outcome) if outcome.warnings.is_empty() => return None,
+            StepResult::Done(_) => format!("a script in {HOOK}-post.d has failed"),
+            StepResult::Failed(fault) => format!("its scripts did not run: {}", fault.one_line()),
+        };
+        let fix = "repair what it reports, or remove it; its output is in the warning above";
+        let problem = Problem::new(Code::NodeHooks, text, fix.to_owned());
+        let problem = problem.error_if(!op.ignore_errors.contains(&Code::NodeHooks));
+        Some(Finding { object: run.node_name.to_string(), problem, since: None, cause: None })
+    };
+    let findings = plan.hooks.runs.iter().zip(done.iter().skip(1)).filter_map(failure).collect();
+    VerdictPart { findings, ..VerdictPart::default() }
+}
+
+impl LogicalUnit for ClusterVerifyGroup {
+    type Plan = Plan;
+    /// Clocks and versions are compared with the master's.
+    const ON_MASTER_ONLY: bool = true;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(verify::locks(state, state.find_group(&self.group_name)?.uuid))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
+        let mut queries = Evidence::queries(state, Depth::Live, &nodes);
+        let scripts = |node| (node, Question::hooks(HOOK).into());
+        queries.extend(online_nodes(self, state)?.into_iter().map(scripts));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (cluster, group) = (guest::cluster(state)?, state.find_group(&self.group_name)?.uuid);
+        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let mut part = verify::groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
+        verify::shorten(&mut part);
+        wording(self).apply(&mut part);
+        let mut lines = wording(self).lines(&part, facts.now);
+        lines.extend((!part.nodes.is_empty()).then(|| "* Hooks Results".to_owned()));
+        let env = HookEnv::about(&cluster.name).set("CLUSTER_TAGS", cluster.tags.join(" "));
+        let env = state.nodes_in(group).fold(env, |env, node| {
+            env.set(format!("NODE_TAGS_{}", node.name), node.tags.join(" "))
+        });
+        let hook = Hook::on(HOOK, HookObject::Cluster, online_nodes(self, state)?);
+        let hooks = hooks::as_own_steps((&self.clone().into(), &hook), env, state, facts);
+        Ok(Plan { lines, is_good: part.is_good(), hooks })
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = vec![verify::report("report the findings", &plan.lines)];
+        steps.extend(plan.hooks.runs.iter().map(|run| plan.hooks.step(run)));
+        let failed = failed_hooks(self, plan, done).findings;
+        if !failed.is_empty() {
+            let lines: Vec<_> = failed.iter().map(|finding| wording(self).line(finding)).collect();
+            steps.push(verify::report("report the failed scripts", &lines));
+        }
+        steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.is_good && failed_hooks(self, plan, done).is_good())
+    }
+}

@@ -1,0 +1,550 @@
+//! What is true of every opcode: it can be replayed, repeated, taken back, and locks in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::jobs::Next;
+use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::FaultCode;
+use gantry_model::ids::{JobAttempt, JobId};
+use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{
+    CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
+};
+use gantry_model::rpc::report::GuestState;
+use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
+use gantry_model::tags::Tagged;
+use gantry_model::units::Millis;
+
+use super::rig::{NOW, Nodes, Rig, all_steps, done, journal, stages, web1};
+use super::samples::{self, Sample};
+
+fn plan_of(sample: &Sample) -> PlanRecord {
+    let plan = sample.rig.check(&sample.op);
+    plan.unwrap_or_else(|fault| panic!("{} is refused: {fault}", sample.name))
+}
+
+#[test]
+fn every_opcode_has_a_sample() {
+    let samples: BTreeSet<&str> = samples::all().iter().map(|s| s.op.op_id()).collect();
+    for (op_id, stem) in OpCode::ALL {
+        assert!(samples.contains(op_id), "{op_id} has none: add one to lu/samples.rs ({stem})");
+    }
+}
+
+#[test]
+fn good_arguments_are_accepted() {
+    for sample in samples::all() {
+        assert_eq!(crate::arguments(&sample.op), Ok(()), "{}", sample.name);
+    }
+}
+
+#[test]
+fn a_check_asked_twice_decides_the_same() {
+    for sample in samples::all() {
+        assert_eq!(plan_of(&sample), plan_of(&sample), "{}", sample.name);
+    }
+}
+
+#[test]
+fn steps_asked_for_twice_are_the_same() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let (steps, answer) = journal(&sample.op, &plan);
+        assert_eq!(journal(&sample.op, &plan), (steps.clone(), answer), "{}", sample.name);
+        for seq in 0..=steps.len() {
+            let next = || crate::next(&sample.op, &plan, &steps[..seq]).expect("can be read");
+            assert_eq!(next(), next(), "{}: step {seq}", sample.name);
+        }
+    }
+}
+
+/// What a plan shows is what the job would do.
+#[test]
+fn the_steps_of_a_plan_are_those_that_a_job_asks_for_one_by_one() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let mut journal = Vec::new();
+        let one_by_one = loop {
+            match crate::next(&sample.op, &plan, &journal) {
+                Ok(Next::Step(step)) => journal.push(succeeded(*step)),
+                Ok(Next::Finish(_)) => {
+                    break Ok(journal.into_iter().map(|done| done.step).collect());
+                }
+                Err(fault) => break Err(fault),
+            }
+        };
+        assert_eq!(crate::course(&sample.op, &plan), one_by_one, "{}", sample.name);
+    }
+}
+
+fn succeeded(step: Step) -> StepRecord {
+    let result = Some(StepResult::Done(CallOutcome::default()));
+    StepRecord { step, result, undone: None }
+}
+
+#[test]
+fn a_plan_survives_the_log() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let bytes = gantry_wire::encode(&plan).expect("can be encoded");
+        let read: PlanRecord = gantry_wire::decode(&bytes).expect("can be decoded");
+        assert_eq!(read, plan);
+        assert_eq!(journal(&sample.op, &read), journal(&sample.op, &plan), "{}", sample.name);
+        // The opcode comes from the log too.
+        let bytes = gantry_wire::encode(&sample.op).expect("can be encoded");
+        let op: OpCode = gantry_wire::decode(&bytes).expect("can be decoded");
+        assert_eq!(all_steps(&op, &read), all_steps(&sample.op, &plan), "{}", sample.name);
+    }
+}
+
+#[test]
+fn a_plan_that_cannot_be_read_is_another_program() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let garbage = PlanRecord { plan: vec![0xc1], ..plan };
+        let fault = crate::next(&sample.op, &garbage, &[]).expect_err("cannot be read");
+        assert_eq!(fault.code, FaultCode::LuDiverged, "{}", sample.name);
+    }
+}
+
+#[test]
+fn every_beginning_of_the_journal_can_be_replayed() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let (steps, _) = journal(&sample.op, &plan);
+        for n_steps in 0..=steps.len() {
+            let mut journal = steps[..n_steps].to_vec();
+            assert_eq!(crate::replay(&sample.op, &plan, &journal), Ok(()), "{}", sample.name);
+            // As after a crash in the last one.
+            if let Some(last) = journal.last_mut() {
+                last.result = None;
+            }
+            assert_eq!(crate::replay(&sample.op, &plan, &journal), Ok(()), "{}", sample.name);
+        }
+    }
+}
+
+#[test]
+fn a_journal_with_another_step_is_another_program() {
+    let changes: [fn(&mut Step); 3] = [
+        |step| step.name.push('!'),
+        |step| step.act = Act::Wait { duration: Millis(987) },
+        |step| step.undo = Some(Act::Wait { duration: Millis(987) }),
+    ];
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let (steps, _) = journal(&sample.op, &plan);
+        for seq in 0..steps.len() {
+            for change in changes {
+                let mut journal = steps.clone();
+                change(&mut journal[seq].step);
+                let replayed = crate::replay(&sample.op, &plan, &journal);
+                let code = replayed.map_err(|fault| fault.code);
+                assert_eq!(code, Err(FaultCode::LuDiverged), "{}: {seq}", sample.name);
+            }
+        }
+        let mut longer = steps;
+        let act = Act::Wait { duration: Millis(1) };
+        longer.push(done(Step::new("one more", act)));
+        let fault = crate::replay(&sample.op, &plan, &longer).expect_err("one step too many");
+        assert!(fault.message.contains("'one more'"), "{}", fault.message);
+    }
+}
+
+// covers: L13 L25
+#[test]
+fn locks_are_asked_for_in_the_global_order_stage_by_stage() {
+    for sample in samples::all() {
+        let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+        let all: Vec<&LockName> =
+            stages.iter().flat_map(|stage| &stage.changes).map(|(name, _)| name).collect();
+        assert!(all.is_sorted_by(|a, b| a < b), "{}: {all:?}", sample.name);
+        assert_eq!(all.first(), Some(&&LockName::bgl()), "{}: L1, L64", sample.name);
+        // The table agrees.
+        let (mut table, job, attempt) = (LockTable::default(), JobId(1), JobAttempt(1));
+        for stage in stages {
+            let (changes, priority) = (stage.changes, 0);
+            let effects = table.step(LockEvent::Acquire { job, attempt, priority, changes });
+            assert!(matches!(effects[..], [LockEffect::Granted { .. }]), "{effects:?}");
+        }
+    }
+}
+
+#[test]
+fn locks_do_not_depend_on_when_they_are_asked_for() {
+    for sample in samples::all() {
+        let stages = || stages(&sample.op, &sample.rig.state);
+        assert_eq!(stages(), stages(), "{}", sample.name);
+    }
+}
+
+/// Whether an opcode holds a lock alone.
+fn holds_alone(sample: &Sample, wanted: &LockName) -> bool {
+    let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+    let alone = LockChange::Hold(LockMode::Exclusive);
+    stages
+        .iter()
+        .flat_map(|stage| &stage.changes)
+        .any(|(name, change)| *change == alone && (name == wanted || *name == LockName::bgl()))
+}
+
+// covers: L40 L41 L42 L76
+#[test]
+fn steps_keep_only_what_is_held_and_the_lock_of_their_instance_to_the_end() {
+    for sample in samples::all() {
+        let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
+        let held =
+            stages.into_iter().flat_map(|stage| stage.changes).filter_map(|(name, change)| {
+                match change {
+                    LockChange::Hold(mode) => Some((name, mode)),
+                    LockChange::Release => None,
+                }
+            });
+        let mut held: BTreeMap<LockName, LockMode> = held.collect();
+        let web1 = LockName::instance(&web1());
+        let of_instance = held.get(&web1).copied();
+        for step in all_steps(&sample.op, &plan_of(&sample)) {
+            let Some(keeps) = step.keeps else { continue };
+            for (name, mode) in &keeps {
+                let is_held = held.get(name).is_some_and(|held| held >= mode);
+                assert!(is_held, "{}: {}: {name}", sample.name, step.name);
+            }
+            held = keeps.into_iter().collect();
+            assert_eq!(held.get(&web1).copied(), of_instance, "{}: {}", sample.name, step.name);
+        }
+    }
+}
+
+// covers: L70
+#[test]
+fn what_is_done_to_an_instance_is_done_under_its_lock() {
+    for sample in samples::all() {
+        for step in all_steps(&sample.op, &plan_of(&sample)) {
+            let touches = match &step.act {
+                Act::Call { call, .. } => call.target() != CallTarget::Node,
+                Act::Config(deltas) => deltas.iter().any(|delta| {
+                    matches!(
+                        delta,
+                        ConfigDelta::InstanceAdd(_)
+                            | ConfigDelta::InstanceRemove { .. }
+                            | ConfigDelta::InstanceChange { .. }
+                            | ConfigDelta::AddressesReserve { .. }
+                            | ConfigDelta::AddressesRelease { .. }
+                            | ConfigDelta::Tags { object: Tagged::Instance(_), .. }
+                    )
+                }),
+                Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => false,
+            };
+            let lock = LockName::instance(&web1());
+            assert!(!touches || holds_alone(&sample, &lock), "{}: {}", sample.name, step.name);
+        }
+    }
+}
+
+fn starts_anew(op: &OpCode, paused: bool) -> bool {
+    match op {
+        // The guest ran before the export, and keeps running if that fails.
+        OpCode::BackupExport(_) => false,
+        // It only resumes the guest that an earlier step has started paused.
+        OpCode::InstanceCreate(op) if op.live => paused,
+        _ => true,
+    }
+}
+
+#[test]
+fn every_call_that_makes_something_can_be_taken_back() {
+    for sample in samples::all() {
+        for step in all_steps(&sample.op, &plan_of(&sample)) {
+            let Act::Call { call, .. } = &step.act else { continue };
+            let makes = match call.as_ref() {
+                NodeCall::InstanceStart(call) => starts_anew(&sample.op, call.paused),
+                NodeCall::InstanceCapture(call) => call.take,
+                NodeCall::NodeBackup(_) => true,
+                NodeCall::NodeImage(call) => matches!(
+                    call.action,
+                    ImageAction::Download { .. }
+                        | ImageAction::Store { .. }
+                        | ImageAction::Capture { .. }
+                ),
+                NodeCall::NodeExport(call) => {
+                    use NodeExport::{Begin, Offer, OfferAbroad};
+                    matches!(call, Begin { .. } | Offer { .. } | OfferAbroad { .. })
+                }
+                NodeCall::DiskCreate(_) | NodeCall::DiskRename(_) | NodeCall::InstanceAccept(_) => {
+                    true
+                }
+                // Taken back until the old authority is retired; its own tests say so.
+                NodeCall::NodeTrust(_) => continue,
+                // Taken back as long as the instance has not left its node: see the test of that.
+                NodeCall::DiskSetRole(_) => continue,
+                // The others follow the change of the configuration, which stays.
+                NodeCall::InstanceHotplug(call) => {
+                    matches!(call.change, gantry_model::rpc::calls::Hotplug::RemoveDisk(_))
+                }
+                // The first offer of a disk is withdrawn; the samples need no second one.
+                NodeCall::DiskOffer(call) => call.to.is_some(),
+                NodeCall::InstanceCopyDisks(call) => matches!(call.stage, CopyStage::Run { .. }),
+                NodeCall::InstanceSnapshot(call) => {
+                    call.action == gantry_model::rpc::calls::SnapshotAction::Take
+                }
+                NodeCall::DiskChangeReplica(call) => {
+                    matches!(call.change, gantry_model::rpc::calls::ReplicaChange::Adopt { .. })
+                }
+                NodeCall::DiskRemove(_)
+                | NodeCall::DiskActivate(_)
+                | NodeCall::DiskCopy(_)
+                | NodeCall::DiskFetch(_)
+                | NodeCall::DiskWriteImage(_)
+                | NodeCall::DiskWipe(_)
+                | NodeCall::DiskGrow(_)
+                | NodeCall::DiskAwaitSync(_)
+                | NodeCall::InstanceStop(_)
+                | NodeCall::InstanceReboot(_)
+                | NodeCall::InstanceMigrate(_)
+                | NodeCall::InstanceResizeDisk(_)
+                | NodeCall::InstanceRunOsScript(_)
+                | NodeCall::InstanceRunHelper(_)
+                | NodeCall::InstanceDump(_)
+                | NodeCall::NodeRunRestricted(_)
+                | NodeCall::NodePowerCycle(_)
+                | NodeCall::InstanceResume(_)
+                | NodeCall::NodeDelay(_)
+                | NodeCall::NodeLeave(_)
+                | NodeCall::NodeRenewCertificate(_)
+                | NodeCall::NodeOob(_)
+                | NodeCall::NodeRunHooks(_)
+                | NodeCall::StorageModify(_)
+                | NodeCall::DiskFence(_)
+                | NodeCall::NodeReportReplicas(_)
+                | NodeCall::StorageRepair(_) => false,
+            };
+            assert_eq!(step.undo.is_some(), makes, "{}: {}", sample.name, step.name);
+        }
+    }
+}
+
+#[test]
+fn every_step_can_be_done_and_a_call_repeated_changes_nothing() {
+    for sample in samples::all() {
+        let mut rig = sample.rig.clone();
+        for step in all_steps(&sample.op, &plan_of(&sample)) {
+            let what = format!("{}: {}", sample.name, step.name);
+            rig.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            if matches!(step.act, Act::Call { .. }) {
+                let once = rig.nodes.clone();
+                assert_eq!(rig.act(&step.act), Ok(()), "{what}");
+                assert_eq!(rig.nodes, once, "{what}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_undo_repeated_changes_nothing_and_neither_does_one_of_nothing() {
+    for sample in samples::all() {
+        let mut rig = sample.rig.clone();
+        for step in all_steps(&sample.op, &plan_of(&sample)) {
+            let what = format!("{}: {}", sample.name, step.name);
+            if let Some(undo @ Act::Call { .. }) = &step.undo {
+                let (before, mut tried) = (rig.nodes.clone(), rig.clone());
+                assert_eq!(tried.act(undo), Ok(()), "{what}: of nothing");
+                assert_eq!(tried.nodes, before, "{what}: of nothing");
+                tried.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+                for _ in 0..2 {
+                    assert_eq!(tried.act(undo), Ok(()), "{what}");
+                    assert_eq!(tried.nodes, before, "{what}");
+                }
+            }
+            rig.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+        }
+    }
+}
+
+#[test]
+fn disks_and_guests_are_where_the_configuration_says_when_an_opcode_is_done() {
+    for sample in samples::all() {
+        let mut rig = sample.rig.clone();
+        rig.run(sample.op);
+        let instances = || rig.state.instances.values();
+        let disks = instances().flat_map(|instance| {
+            let of_node = |node| instance.disks.iter().map(move |disk| (node, disk.uuid));
+            instance.nodes().flat_map(of_node).collect::<Vec<_>>()
+        });
+        let found: BTreeSet<_> = rig.nodes.disks.keys().copied().collect();
+        assert_eq!(found, disks.collect(), "{}", sample.name);
+        assert!(rig.nodes.shells.is_empty(), "{}: {:?}", sample.name, rig.nodes.shells);
+        for guest in rig.nodes.guests.values() {
+            let instance = rig.state.instances.get(&guest.instance);
+            let epoch = instance.map(|instance| instance.run_epoch);
+            assert_eq!(epoch, Some(guest.epoch), "{}", sample.name);
+        }
+    }
+}
+
+/// How many of the steps before `failing` stay done when that fails.
+fn n_settled(steps: &[Step], failing: usize) -> usize {
+    steps[..failing].iter().rposition(|step| step.settles).map_or(0, |idx| idx + 1)
+}
+
+/// Does the steps up to `failing`, which fails with or without its effect, and takes back what is
+/// owed.
+fn fail_and_unwind(rig: &mut Rig, steps: &[Step], failing: usize, with_effect: bool) {
+    for step in &steps[..failing] {
+        rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+    }
+    // A change that fails is refused by the log: it has no effect and owes nothing.
+    let is_call = matches!(steps[failing].act, Act::Call { .. });
+    if is_call && with_effect {
+        rig.act(&steps[failing].act).expect("it can be done");
+    }
+    let first = n_settled(steps, failing);
+    let owed = if is_call { &steps[first..=failing] } else { &steps[first..failing] };
+    for undo in owed.iter().rev().filter_map(|step| step.undo.as_ref()) {
+        rig.act(undo).expect("it can be taken back");
+    }
+}
+
+/// What the nodes have, and the configuration without what only ever rises.
+fn world(rig: &Rig) -> (Nodes, Vec<Instance>, usize) {
+    let instances = rig.state.instances.values().map(|instance| {
+        let mut instance = instance.as_ref().clone();
+        (instance.mtime, instance.serial, instance.run_epoch) = Default::default();
+        // A number that was given out is not taken back.
+        instance.open_migration = None;
+        instance
+    });
+    (rig.nodes.clone(), instances.collect(), rig.state.nodes.len())
+}
+
+// covers: I17 D87
+#[test]
+fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was() {
+    let sample =
+        Sample { name: "migrate", op: samples::migrate().into(), rig: samples::with_mirrored() };
+    let steps = all_steps(&sample.op, &plan_of(&sample));
+    let moves = |step: &Step| {
+        matches!(&step.act, Act::Call { call, .. }
+        if matches!(call.as_ref(), NodeCall::InstanceResume(_)))
+    };
+    let moment = steps.iter().position(moves).expect("it continues there");
+    for failing in 0..=moment {
+        for with_effect in [false, true] {
+            if failing == moment && with_effect {
+                continue;
+            }
+            let mut rig = sample.rig.clone();
+            fail_and_unwind(&mut rig, &steps, failing, with_effect);
+            assert_eq!(world(&rig), world(&sample.rig), "{}", steps[failing].name);
+        }
+    }
+    assert_eq!(n_settled(&steps, moment + 1), moment + 1, "from then on nothing is taken back");
+}
+
+// covers: I1 I5
+#[test]
+fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
+    let unwinds =
+        |op: &OpCode| matches!(op, OpCode::InstanceCreate(_) | OpCode::InstanceStartup(_));
+    for sample in samples::all().into_iter().filter(|sample| unwinds(&sample.op)) {
+        let steps = all_steps(&sample.op, &plan_of(&sample));
+        for failing in 0..steps.len() {
+            for with_effect in [false, true] {
+                let mut rig = sample.rig.clone();
+                fail_and_unwind(&mut rig, &steps, failing, with_effect);
+                let mut settled = sample.rig.clone();
+                for step in &steps[..n_settled(&steps, failing)] {
+                    settled.act(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
+                }
+                let mut expected = world(&settled);
+                // What is left of a guest that had ended by itself is no loss.
+                if rig.nodes.guests.is_empty() {
+                    expected.0.guests.retain(|_, guest| guest.state != GuestState::Shutdown);
+                    expected
+                        .0
+                        .places
+                        .retain(|instance, _| expected.0.guests.contains_key(instance));
+                }
+                // Row I5: it stays marked up.
+                for (before, after) in expected.1.iter_mut().zip(rig.state.instances.values()) {
+                    if after.admin_state == AdminState::Up {
+                        before.admin_state = AdminState::Up;
+                    }
+                }
+                assert_eq!(world(&rig), expected, "{}: {}", sample.name, steps[failing].name);
+            }
+        }
+    }
+}
+
+#[test]
+fn every_sample_arrives_as_it_was_sent() {
+    for sample in samples::all() {
+        let bytes = gantry_wire::encode(&sample.op).expect("encodes");
+        assert_eq!(gantry_wire::decode::<OpCode>(&bytes).ok(), Some(sample.op), "{}", sample.name);
+    }
+}
+
+// covers: D55
+#[test]
+fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
+    let mut n_secrets = 0;
+    for sample in samples::all() {
+        let (mut rig, steps) = (sample.rig.clone(), all_steps(&sample.op, &plan_of(&sample)));
+        rig.run(sample.op.clone());
+        let acts = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
+        let changes = sample.rig.state.differences(&rig.state).expect("encodes");
+        let shown = serde_json::json!([acts.map(Act::redacted).collect::<Vec<_>>(), changes]);
+        let instances = [&sample.rig, &rig].into_iter().flat_map(|it| it.state.instances.values());
+        for link in instances.flat_map(|it| &it.disks).filter_map(|disk| disk.location.link()) {
+            assert!(!shown.to_string().contains(&link.salt.0), "{}", sample.name);
+            n_secrets += 1;
+        }
+    }
+    assert!(n_secrets > 0);
+}
+
+#[test]
+fn a_unit_is_asked_for_a_step_only_as_long_as_there_is_one() {
+    for sample in samples::all() {
+        let plan = plan_of(&sample);
+        let (steps, answer) = journal(&sample.op, &plan);
+        let finished = crate::next(&sample.op, &plan, &steps).expect("can be read");
+        assert_eq!(finished, Next::Finish(answer), "{}", sample.name);
+    }
+}
+
+#[test]
+fn new_ids_come_from_the_facts_and_nothing_else_does() {
+    for sample in samples::all() {
+        let mut facts = sample.rig.facts(&sample.op).expect("facts");
+        assert_eq!(facts.now, NOW);
+        facts.seed[1] += 1;
+        let other = crate::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
+        let same = other == plan_of(&sample);
+        // These make ids; they come from the seed in the facts.
+        let makes = match &sample.op {
+            OpCode::InstanceSetParams(op) => {
+                let copies = op.remote_node.is_some() || sample.name == "convert live";
+                !op.disks.is_empty() || !op.nics.is_empty() || copies
+            }
+            OpCode::InstanceCreate(_)
+            | OpCode::RepositorySet(_)
+            | OpCode::BackupCreate(_)
+            | OpCode::BackupRestoreDisks(_)
+            | OpCode::BackupVerify(_)
+            | OpCode::BackupPrune(_)
+            | OpCode::ImageAdd(_)
+            | OpCode::ImageCapture(_)
+            | OpCode::InstanceReboot(_)
+            | OpCode::InstanceMove(_)
+            | OpCode::InstanceTakeSnapshot(_)
+            | OpCode::InstanceRecreateDisks(_)
+            | OpCode::InstanceReplaceDisks(_) => true,
+            op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),
+        };
+        assert_eq!(same, !makes, "{}", sample.name);
+    }
+}

@@ -1,0 +1,53 @@
+//! OP_GROUP_ADD (rows O51, X105).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{GroupSettings, NodeGroup};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::GroupUuid;
+use gantry_model::opcodes::GroupAdd;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
+
+impl LogicalUnit for GroupAdd {
+    /// The group to be.
+    type Plan = NodeGroup;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        super::check_new_name("group_name", self.group_name.as_str())
+    }
+
+    /// None: the log refuses a second group of the same name.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<NodeGroup, Fault> {
+        let name = &self.group_name;
+        if state.find_group(name).is_ok() {
+            let text = format!("Desired group name '{name}' already exists as a node group");
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        let cluster = guest::cluster(state)?;
+        let settings = super::changed(&self.clone().into(), cluster, GroupSettings::default())?;
+        let uuid = GroupUuid(guest::derived(facts, "group", 0));
+        Ok(NodeGroup { settings, ..NodeGroup::new(uuid, name.clone(), facts.now) })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&NodeGroup>) -> Option<Hook> {
+        Some(Hook::on_master("group-add", HookObject::Group, state))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, group: &NodeGroup) -> HookEnv {
+        super::hook_env(&group.name)
+    }
+
+    fn steps(&self, group: &NodeGroup, _done: &[StepRecord]) -> Vec<Step> {
+        let add = Act::change(ConfigDelta::GroupAdd(Box::new(group.clone())));
+        vec![Step::new(format!("add node group {}", group.name), add)]
+    }
+}

@@ -1,0 +1,80 @@
+//! OP_GROUP_ASSIGN_NODES (row O52).
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Defaults;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::ids::{GroupUuid, NodeUuid};
+use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::opcodes::GroupAssignNodes;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::instance::check_networks;
+use crate::steps::guest;
+use crate::{LogicalUnit, node, one_stage, some_names, wrong_input, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    group: GroupUuid,
+    /// Those that are not in it yet.
+    nodes: BTreeSet<NodeUuid>,
+    warning: Option<String>,
+}
+
+fn named(op: &GroupAssignNodes, state: &ClusterState) -> Result<BTreeSet<NodeUuid>, Fault> {
+    op.nodes.iter().map(|name| node::find(state, name).map(|node| node.uuid)).collect()
+}
+
+impl LogicalUnit for GroupAssignNodes {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        self.nodes.first().map(drop).ok_or_else(|| wrong_input("nodes: no node is given"))
+    }
+
+    /// All groups, because those of the nodes are only certain under a lock.
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let groups = (LockName::set(LockLevel::Nodegroup), LockMode::Exclusive);
+        Ok(one_stage(guest::node_locks(named(self, state)?.into_iter()).chain([groups])))
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        let group = super::find(state, &self.group_name)?;
+        let mut nodes = named(self, state)?;
+        nodes.retain(|node| state.group_of(*node) != Some(group.uuid));
+        let defaults = Defaults { cluster: guest::cluster(state)?, group: Some(group) };
+        let mut moving = state.instances.values().filter(|it| nodes.contains(&it.primary));
+        moving.try_for_each(|instance| check_networks(state, defaults, instance))?;
+        let after =
+            |node| if nodes.contains(&node) { Some(group.uuid) } else { state.group_of(node) };
+        let split = state.instances.values().filter(|it| {
+            it.secondary.is_some_and(|other| {
+                state.group_of(it.primary) == state.group_of(other)
+                    && after(it.primary) != after(other)
+            })
+        });
+        let warning = match some_names(split.map(|instance| &instance.name)) {
+            Some(names) if !self.force => {
+                return Err(wrong_state(format!(
+                    "The following instances get split by this change and --force was not given: \
+                     {names}"
+                )));
+            }
+            names => names.map(|names| format!(" - WARNING: These instances get split: {names}")),
+        };
+        Ok(Plan { group: group.uuid, nodes, warning })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let assign = |node: &NodeUuid| ConfigDelta::NodeAssign { node: *node, group: plan.group };
+        let act = Act::Config(plan.nodes.iter().map(assign).collect());
+        let step = Step::new(format!("assign nodes to group {}", self.group_name), act);
+        (!plan.nodes.is_empty()).then(|| step.says_if(plan.warning.clone())).into_iter().collect()
+    }
+}

@@ -1,0 +1,71 @@
+//! Units on node groups, and what they share.
+
+mod add;
+mod assign_nodes;
+mod evacuate;
+mod modify;
+mod remove;
+mod rename;
+mod verify_disks;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, GroupSettings, NodeGroup, PolicyError};
+use gantry_model::errors::Fault;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::GroupName;
+use gantry_model::opcodes::GroupSetParams;
+
+use super::{HookEnv, one_stage, wrong_input};
+use crate::steps::parameters::{
+    change_diskparams, change_ndparams, change_states, check_templates,
+};
+
+/// The group that an opcode names.
+pub(super) fn find<'a>(state: &'a ClusterState, name: &GroupName) -> Result<&'a NodeGroup, Fault> {
+    let named = |fault: Fault| Fault::new(fault.code, format!("group_name: {}", fault.message));
+    state.find_group(name).map(AsRef::as_ref).map_err(named)
+}
+
+/// The group alone.
+fn lock(state: &ClusterState, name: &GroupName) -> Result<LockStage, Fault> {
+    Ok(one_stage([(LockName::nodegroup(find(state, name)?.uuid), LockMode::Exclusive)]))
+}
+
+fn hook_env(name: &GroupName) -> HookEnv {
+    HookEnv::about(name).set("GROUP_NAME", name)
+}
+
+/// Commands take ids as well as names, so a name must not look like an id (P20).
+pub(super) fn check_new_name(field: &str, name: &str) -> Result<(), Fault> {
+    match name.parse::<uuid::Uuid>() {
+        Ok(_) => Err(wrong_input(format!("{field}: a name must not look like a UUID"))),
+        Err(_) => Ok(()),
+    }
+}
+
+/// The settings with the changes of an opcode.
+fn changed(
+    op: &GroupSetParams,
+    cluster: &Cluster,
+    mut own: GroupSettings,
+) -> Result<GroupSettings, Fault> {
+    own.alloc_policy = op.alloc_policy.unwrap_or(own.alloc_policy);
+    change_ndparams(&mut own.ndparams, op.ndparams.as_ref())?;
+    change_diskparams(&mut own.diskparams, op.diskparams.as_ref())?;
+    let given = (op.hv_state.as_ref(), op.disk_state.as_ref());
+    change_states((&mut own.hv_state, &mut own.disk_state), given)?;
+    if let Some(change) = op.ipolicy.clone() {
+        own.policy = change.over(own.policy);
+        check_templates(cluster, own.policy.disk_templates.as_deref().unwrap_or_default())?;
+        match own.policy.limits_over(&cluster.policy).check() {
+            // The standard instance is the cluster's, and need not fit every group.
+            Ok(()) | Err(PolicyError::Standard) => {}
+            Err(error) => return Err(wrong_input(format!("ipolicy: {error}"))),
+        }
+    }
+    Ok(own)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+//! OP_GROUP_SET_PARAMS (rows O53, X106).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AllocPolicy, NodeGroup};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::{GroupSetParams, ParameterChange};
+use gantry_model::params::InheritedOverrides;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::instance::newly_violating;
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// With its new settings.
+    group: NodeGroup,
+    warning: Option<String>,
+}
+
+impl LogicalUnit for GroupSetParams {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        match *self == Self::new(self.group_name.clone()) {
+            true => Err(wrong_input("Please pass at least one modification")),
+            false => Ok(()),
+        }
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        super::lock(state, &self.group_name)
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        let (cluster, group) = (guest::cluster(state)?, super::find(state, &self.group_name)?);
+        let settings = super::changed(self, cluster, group.settings.clone())?;
+        let [old, new] =
+            [&group.settings, &settings].map(|it| it.policy.limits_over(&cluster.policy));
+        let instances = state.instances_in(group.uuid).map(|it| (it.as_ref(), &old, &new));
+        let warning = newly_violating(instances, cluster);
+        Ok(Plan { group: NodeGroup { settings, ..group.clone() }, warning })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Some(Hook::on_master("group-modify", HookObject::Group, state))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let policy = self.alloc_policy.map_or("None", AllocPolicy::as_str);
+        super::hook_env(&plan.group.name).set("NEW_ALLOC_POLICY", policy)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let (group, settings) = (plan.group.uuid, Box::new(plan.group.settings.clone()));
+        let set = Act::change(ConfigDelta::GroupSet { group, settings });
+        let step = Step::new(format!("modify node group {}", plan.group.name), set);
+        vec![step.says_if(plan.warning.clone())]
+    }
+
+    /// Names and new values of what was changed.
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let own = &plan.group.settings;
+        let all = [
+            ("alloc_policy", self.alloc_policy.map(|policy| policy.as_str().to_owned())),
+            (
+                "ndparams",
+                self.ndparams.as_ref().map(|_| json!(own.ndparams.to_texts()).to_string()),
+            ),
+            (
+                "diskparams",
+                self.diskparams.as_ref().map(|_| json!(own.diskparams.to_texts()).to_string()),
+            ),
+            ("hv_state", self.hv_state.as_ref().map(|_| json!(own.hv_state).to_string())),
+            ("disk_state", self.disk_state.as_ref().map(|_| json!(own.disk_state).to_string())),
+            ("ipolicy", self.ipolicy.as_ref().map(|_| json!(own.policy).to_string())),
+        ];
+        let changes = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        Ok(changes.map(ParameterChange::from).collect())
+    }
+}

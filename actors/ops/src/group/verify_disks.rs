@@ -1,0 +1,84 @@
+//! OP_GROUP_VERIFY_DISKS (rows O8, S167): which disks are missing, and which need activating.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::cut_off_instances;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::{DiskCheck, GroupVerifyDisks, MissingVolume};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::verify::DiskDefect;
+
+use crate::verify::{Depth, Evidence};
+use crate::{LogicalUnit, one_stage, verify};
+
+impl LogicalUnit for GroupVerifyDisks {
+    /// The answer.
+    type Plan = DiskCheck;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let group = state.find_group(&self.group_name)?.uuid;
+        Ok(if self.is_strict { verify::locks(state, group) } else { one_stage([]) })
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
+        Ok(Evidence::queries(state, Depth::Live, &nodes))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<DiskCheck, Fault> {
+        let group = state.find_group(&self.group_name)?.uuid;
+        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let mut node_errors = BTreeMap::new();
+        let mut inactive = Vec::new();
+        let mut missing = BTreeMap::new();
+        for (node, examined) in &evidence.examined {
+            if let Some(why) = examined.failure() {
+                node_errors.insert(state.name_of_node(*node), why.to_owned());
+            }
+        }
+        let cut_off = cut_off_instances(state, &evidence.picture);
+        for instance in state.instances_in(group) {
+            if evidence.work.instances.contains(&instance.name) {
+                continue;
+            }
+            let mut lost = Vec::new();
+            for node in instance.nodes() {
+                let Some(examined) = evidence.examined.get(&node) else { continue };
+                for disk in &instance.disks {
+                    match examined.disks.get(&disk.uuid) {
+                        Some(DiskDefect::Missing) => {
+                            lost.push(MissingVolume {
+                                node: state.name_of_node(node),
+                                volume: disk.location.to_string(),
+                            });
+                        }
+                        Some(DiskDefect::Unknown(why)) => {
+                            node_errors.entry(state.name_of_node(node)).or_insert(why.clone());
+                        }
+                        Some(DiskDefect::Size(_)) | None => {}
+                    }
+                }
+            }
+            if cut_off.contains(&instance.uuid) {
+                inactive.push(instance.name.clone());
+            }
+            if !lost.is_empty() {
+                missing.insert(instance.name.clone(), lost);
+            }
+        }
+        Ok(DiskCheck { node_errors, inactive, missing })
+    }
+
+    fn steps(&self, _plan: &DiskCheck, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, plan: &DiskCheck, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.clone())
+    }
+}

@@ -1,0 +1,305 @@
+//! Hooks: what runs around the steps of a unit, the same for all of them (X95 to X130, Q3 to Q7).
+//!
+//! A unit says which hook it has, on which nodes, and what scripts are told. These nodes are asked
+//! for their scripts with everything else that is asked; where there are none, nothing more is done
+//! and nothing more is in the log. Scripts that ask for leave come before the first step of the
+//! unit, on all nodes, and then it is seen whether one of them has refused.
+//!
+//! Deliberately absent: running scripts (a node call), and hooks that belong to no opcode.
+
+mod env;
+
+use std::collections::BTreeMap;
+
+use gantry_engine::jobs::Next;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::hooks::{
+    CONFIG_UPDATE, HOOKS_TIME, HOOKS_TIME_ALONE, HookFailure, HookMoment, HookPhase, HookPlan,
+    HookRun, HookScripts,
+};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{Answered, NodeCall, NodeRunHooks};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::units::Millis;
+
+pub use self::env::{HookEnv, HookStates};
+use super::LogicalUnit;
+use crate::projection;
+
+/// Of which kind the object of an opcode is, in the word that scripts are told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HookObject {
+    /// The cluster itself.
+    Cluster,
+    /// A node.
+    Node,
+    /// An instance.
+    Instance,
+    /// A node group.
+    Group,
+    /// A network.
+    Network,
+}
+
+impl HookObject {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Cluster => "CLUSTER",
+            Self::Node => "NODE",
+            Self::Instance => "INSTANCE",
+            Self::Group => "GROUP",
+            Self::Network => "NETWORK",
+        }
+    }
+}
+
+/// The hook of an opcode, and where its scripts run. A node may be named twice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hook {
+    /// Such as `instance-start`.
+    pub name: &'static str,
+    /// What it is about.
+    pub object: HookObject,
+    /// Where scripts run before.
+    pub pre: Vec<NodeUuid>,
+    /// Where scripts run after.
+    pub post: Vec<NodeUuid>,
+    /// What the opcode takes out of the cluster: scripts for after it run there before it is done.
+    pub leaving: Option<NodeUuid>,
+}
+
+impl Hook {
+    /// One that runs on the same nodes before and after.
+    pub(super) fn on(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
+        Self { name, object, pre: nodes.clone(), post: nodes, leaving: None }
+    }
+
+    /// One that runs on the master alone.
+    pub(super) fn on_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
+        Self::on(name, object, state.master.into_iter().collect())
+    }
+
+    /// One of an instance that exists: on the master and on the nodes of the instance.
+    pub(super) fn of_instance(
+        name: &'static str,
+        state: &ClusterState,
+        instance: &InstanceName,
+    ) -> Option<Self> {
+        let nodes = state.instance_by_name(instance)?.nodes();
+        Some(Self::on(name, HookObject::Instance, state.master.into_iter().chain(nodes).collect()))
+    }
+
+    fn moments(&self) -> impl Iterator<Item = (HookMoment, NodeUuid)> {
+        let at = |when| move |node: &NodeUuid| (when, *node);
+        let before = self.pre.iter().map(at(HookMoment::Before));
+        let leaving = self.leaving.iter().map(at(HookMoment::Leaving));
+        before.chain(leaving).chain(self.post.iter().map(at(HookMoment::After)))
+    }
+}
+
+fn query(hook: &str) -> FactQuery {
+    Question::hooks(hook).into()
+}
+
+fn is_online(state: &ClusterState, node: NodeUuid) -> bool {
+    state.nodes.get(&node).is_some_and(|node| !node.offline)
+}
+
+/// Adds to what a unit asks of nodes the questions for scripts. A node that is offline is asked
+/// only if the unit asks it too: then it is to come back.
+pub(super) fn ask<U: LogicalUnit>(
+    unit: &U,
+    state: &ClusterState,
+    queries: &mut Vec<(NodeUuid, FactQuery)>,
+) {
+    let n_own = queries.len();
+    if let Some(hook) = unit.hook(state, None) {
+        for (_, node) in hook.moments() {
+            let query = (node, query(hook.name));
+            let answers =
+                is_online(state, node) || queries[..n_own].iter().any(|(asked, _)| *asked == node);
+            if answers && !queries[n_own..].contains(&query) {
+                queries.push(query);
+            }
+        }
+    }
+    if U::UPDATES_CONFIG {
+        queries.extend(state.master.map(|master| (master, query(CONFIG_UPDATE))));
+    }
+}
+
+/// What runs around the steps of a unit; nothing if nobody has scripts for it.
+pub(super) fn decide<U: LogicalUnit>(
+    (op, unit): (&OpCode, &U),
+    plan: &U::Plan,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Option<Box<HookPlan>> {
+    let hook = unit.hook(state, Some(plan));
+    let alone = holds_all(unit, state);
+    let mut runs: Vec<HookRun> = Vec::new();
+    let own =
+        hook.iter().flat_map(|hook| hook.moments().map(|(when, node)| (when, node, hook.name)));
+    let updates = state.master.filter(|_| U::UPDATES_CONFIG);
+    let updates = updates.map(|master| (HookMoment::Changed, master, CONFIG_UPDATE));
+    for (when, node, name) in own.chain(updates) {
+        let scripts = scripts_of(facts, node, name, when);
+        let is_new = !runs.iter().any(|run| (run.when, run.node) == (when, node));
+        if is_new && !scripts.is_empty() {
+            let Some(node_name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
+                continue;
+            };
+            let time = if alone { time_alone(state, when, node) } else { HOOKS_TIME };
+            runs.push(HookRun { when, node, node_name, scripts, time });
+        }
+    }
+    // What is offline now runs nothing before, and what will be then nothing after.
+    runs.retain(|run| run.when != HookMoment::Before || is_online(state, run.node));
+    if runs.is_empty() {
+        return None;
+    }
+    let mut env = common(op, hook.as_ref(), state);
+    env.extend(unit.hook_env(&HookStates { before: state, now: state }, plan).named("GANETI_"));
+    let mut env_after = BTreeMap::new();
+    if runs.iter().any(|run| matches!(run.when, HookMoment::Leaving | HookMoment::After)) {
+        let now = projection::after(state, &unit.steps(plan, &[]), facts.now);
+        runs.retain(|run| run.when != HookMoment::After || is_online(&now, run.node));
+        let states = HookStates { before: state, now: &now };
+        env_after = unit.hook_env(&states, plan).named("GANETI_POST_");
+    }
+    let hook = hook.map(|hook| hook.name.to_owned()).unwrap_or_default();
+    (!runs.is_empty()).then(|| Box::new(HookPlan { hook, env, env_after, runs, alone }))
+}
+
+/// The scripts after `hook`, for a unit that runs them itself because they decide its answer.
+pub(super) fn as_own_steps(
+    (op, hook): (&OpCode, &Hook),
+    env: HookEnv,
+    state: &ClusterState,
+    facts: &Facts,
+) -> HookPlan {
+    let run = |node: &NodeUuid| {
+        let (when, node_name) = (HookMoment::After, state.nodes.get(node)?.name.clone());
+        let scripts = scripts_of(facts, *node, hook.name, when);
+        let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIME };
+        (!run.scripts.is_empty()).then_some(run)
+    };
+    let (mut all, env_after) = (common(op, Some(hook), state), env.clone().named("GANETI_POST_"));
+    all.extend(env.named("GANETI_"));
+    let runs = hook.post.iter().filter_map(run).collect();
+    HookPlan { hook: hook.name.to_owned(), env: all, env_after, runs, alone: false }
+}
+
+/// Whether nobody else can do anything while a unit is at work.
+fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
+    let all = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
+    unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&all))
+}
+
+/// How long scripts may take for a unit that holds the whole cluster.
+fn time_alone(state: &ClusterState, when: HookMoment, node: NodeUuid) -> Millis {
+    let is_trusted = state.nodes.get(&node).is_some_and(|node| node.master_candidate);
+    match when {
+        HookMoment::Before | HookMoment::Leaving if !is_trusted => HOOKS_TIME_ALONE,
+        _ => HOOKS_TIME,
+    }
+}
+
+fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookMoment) -> Vec<String> {
+    // One that does not answer has none (X98).
+    let Some(HookScripts { pre, post }) = facts.answer(node, &Question::hooks(hook)) else {
+        return Vec::new();
+    };
+    if when == HookMoment::Before { pre.clone() } else { post.clone() }
+}
+
+/// What scripts are told whatever the opcode is (X96).
+fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<String, String> {
+    let cluster = state.cluster.as_ref().map(|cluster| cluster.name.to_string());
+    let variables = [
+        ("GANETI_OP_CODE", Some(op.op_id().to_owned())),
+        ("GANETI_OBJECT_TYPE", hook.map(|hook| hook.object.as_str().to_owned())),
+        ("GANETI_CLUSTER", cluster),
+        ("GANETI_MASTER", state.master.map(|master| state.name_of_node(master))),
+    ];
+    let said = variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    said.collect()
+}
+
+/// The next step of an unit around whose steps something runs; `own` gives that of the unit itself,
+/// for the part of the journal that is its own.
+pub(super) fn next(
+    plan: &HookPlan,
+    done: &[StepRecord],
+    own: impl FnOnce(&[StepRecord]) -> Result<Next, Fault>,
+) -> Result<Next, Fault> {
+    let step = |run| Ok(Next::Step(Box::new(plan.step(run))));
+    if let Some(run) = plan.at(HookMoment::Before).nth(done.len()) {
+        return step(run);
+    }
+    let (asked, rest) = done.split_at(plan.at(HookMoment::Before).count());
+    let denials = denials(plan, asked);
+    if !denials.is_empty() {
+        return Err(Fault::denied_by(denials));
+    }
+    if let Some(run) = plan.at(HookMoment::Leaving).nth(rest.len()) {
+        return step(run);
+    }
+    let rest = &rest[plan.at(HookMoment::Leaving).count()..];
+    let is_after = |record: &&StepRecord| runs_after(plan, &record.step);
+    let n_after = rest.iter().rev().take_while(is_after).count();
+    let of_unit = &rest[..rest.len() - n_after];
+    let answer = match own(of_unit)? {
+        Next::Finish(answer) => Next::Finish(answer),
+        next @ Next::Step(_) => return Ok(next),
+    };
+    let changed = of_unit.iter().any(|record| matches!(record.step.act, Act::Config(_)));
+    let updates = plan.at(HookMoment::Changed).filter(|_| changed);
+    match plan.at(HookMoment::After).chain(updates).nth(n_after) {
+        Some(run) => step(run),
+        None => Ok(answer),
+    }
+}
+
+/// All steps of a unit with what runs around them, if nobody refuses.
+pub(super) fn around(plan: &HookPlan, own: Vec<Step>) -> Vec<Step> {
+    let runs = |when| plan.at(when).map(|run| plan.step(run));
+    let changes = own.iter().any(|step| matches!(step.act, Act::Config(_)));
+    let before = runs(HookMoment::Before).chain(runs(HookMoment::Leaving));
+    let after = runs(HookMoment::After).chain(runs(HookMoment::Changed).filter(|_| changes));
+    before.chain(own).chain(after).collect()
+}
+
+/// Whether a step is one of those that come when the unit has finished.
+fn runs_after(plan: &HookPlan, step: &Step) -> bool {
+    let Act::Call { call, .. } = &step.act else { return false };
+    matches!(call.as_ref(), NodeCall::NodeRunHooks(call)
+        if call.phase == HookPhase::Post && (call.hook == plan.hook || call.hook == CONFIG_UPDATE))
+}
+
+/// The scripts that have refused. One that may have run, and of which nobody knows what it said,
+/// has not agreed; a node that is gone need not (X98).
+fn denials(plan: &HookPlan, asked: &[StepRecord]) -> Vec<HookFailure> {
+    let of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
+        Some(StepResult::Done(outcome)) => {
+            NodeRunHooks::answer(outcome).cloned().unwrap_or_default()
+        }
+        Some(StepResult::Failed(fault)) if fault.code == FaultCode::OutcomeUnknown => {
+            vec![HookFailure {
+                node: run.node_name.to_string(),
+                script: HookPhase::Pre.directory(&plan.hook),
+                output: fault.one_line(),
+            }]
+        }
+        Some(StepResult::Failed(_)) | None => Vec::new(),
+    };
+    plan.at(HookMoment::Before).zip(asked).flat_map(of_run).collect()
+}
+
+#[cfg(test)]
+mod tests;

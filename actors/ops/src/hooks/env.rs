@@ -1,0 +1,156 @@
+//! What scripts are told: variables, in Ganeti's names and forms (X96, X97).
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Instance, Network, Nic, NicMode, NicParams};
+use gantry_model::names::InstanceName;
+use gantry_model::params::ParameterSet as _;
+
+/// The state before the opcode, and that of which scripts are told: the same, or as it will be when
+/// the opcode is done.
+#[derive(Clone, Copy)]
+pub struct HookStates<'a> {
+    pub before: &'a ClusterState,
+    /// Now, from where a script stands.
+    pub now: &'a ClusterState,
+}
+
+impl HookStates<'_> {
+    /// Variables of an instance; of one that is gone now, as it was.
+    pub(crate) fn instance(&self, name: &InstanceName) -> HookEnv {
+        let found = [self.now, self.before]
+            .into_iter()
+            .find_map(|state| Some((state, state.instance_by_name(name)?)));
+        found.map(|(state, instance)| HookEnv::of_instance(state, instance)).unwrap_or_default()
+    }
+
+    /// Variables of the cluster, which may be gone now.
+    pub(crate) fn cluster(&self) -> HookEnv {
+        let name = self.before.cluster.as_ref().map(|cluster| cluster.name.to_string());
+        HookEnv::about(name.unwrap_or_default())
+    }
+}
+
+/// Variables, by their names without a prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HookEnv(BTreeMap<String, String>);
+
+impl HookEnv {
+    /// What the opcode is about.
+    pub(crate) fn about(target: impl ToString) -> Self {
+        Self::default().set("OP_TARGET", target)
+    }
+
+    /// One more variable.
+    pub(crate) fn set(mut self, name: impl Into<String>, value: impl ToString) -> Self {
+        self.0.insert(name.into(), value.to_string());
+        self
+    }
+
+    /// The variables of a network, each with this before its name.
+    pub(crate) fn with_network(self, prefix: &str, network: &Network) -> Self {
+        let all = network.variables().into_iter();
+        all.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
+    }
+
+    /// One more that is true or not.
+    pub(crate) fn flag(self, name: &str, flag: bool) -> Self {
+        self.choice(name, Some(flag))
+    }
+
+    /// One more that is true, or not, or was not said.
+    pub(crate) fn choice(self, name: &str, choice: Option<bool>) -> Self {
+        let word = match choice {
+            Some(true) => "True",
+            Some(false) => "False",
+            None => "None",
+        };
+        self.set(name, word)
+    }
+
+    /// By their full names.
+    pub(super) fn named(self, prefix: &str) -> BTreeMap<String, String> {
+        self.0.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value)).collect()
+    }
+
+    /// All that there is to say of an instance, with what it has from the cluster.
+    pub(crate) fn of_instance(state: &ClusterState, instance: &Instance) -> Self {
+        let Some(defaults) = state.defaults_on(instance.primary) else { return Self::default() };
+        let cluster = defaults.cluster;
+        let beparams = instance.beparams.over(&cluster.beparams);
+        let hvparams = cluster.hvparams_of(instance);
+        let secondary = instance.secondary.map(|node| state.name_of_node(node));
+        let secondary = secondary.unwrap_or_default();
+        let mut env = Self::about(&instance.name)
+            .set("INSTANCE_NAME", &instance.name)
+            .set("INSTANCE_PRIMARY", state.name_of_node(instance.primary))
+            // The first is what Ganeti sets, the other what its manual says (Z5).
+            .set("INSTANCE_SECONDARIES", &secondary)
+            .set("INSTANCE_SECONDARY", secondary)
+            .set("INSTANCE_OS_TYPE", &instance.os)
+            .set("INSTANCE_STATUS", instance.admin_state.as_str())
+            .set("INSTANCE_MINMEM", beparams.minmem)
+            .set("INSTANCE_MAXMEM", beparams.maxmem)
+            .set("INSTANCE_MEMORY", beparams.maxmem)
+            .set("INSTANCE_VCPUS", beparams.vcpus)
+            .set("INSTANCE_DISK_TEMPLATE", instance.disk_template)
+            .set("INSTANCE_HYPERVISOR", instance.hypervisor())
+            .set("INSTANCE_TAGS", instance.tags.join(" "))
+            .set("INSTANCE_NIC_COUNT", instance.nics.len())
+            .set("INSTANCE_DISK_COUNT", instance.disks.len());
+        for (idx, nic) in instance.nics.iter().enumerate() {
+            env = env.with_nic(idx, nic, &defaults.nic_parameters(nic));
+            if let Some(network) = nic.network.and_then(|network| state.networks.get(&network)) {
+                let prefix = format!("INSTANCE_NIC{idx}_");
+                env = env
+                    .set(format!("{prefix}NETWORK"), network.uuid)
+                    .with_network(&prefix, network);
+            }
+        }
+        for disk in &instance.disks {
+            env = env.with_disk(disk);
+        }
+        for (name, value) in beparams.rows() {
+            env = env.set(format!("INSTANCE_BE_{name}"), value);
+        }
+        for (name, value) in hvparams.rows() {
+            env = env.set(format!("INSTANCE_HV_{name}"), value);
+        }
+        env
+    }
+
+    fn with_nic(self, idx: usize, nic: &Nic, params: &NicParams) -> Self {
+        let name = |part: &str| format!("INSTANCE_NIC{idx}_{part}");
+        let mut env = self
+            .set(name("UUID"), nic.uuid)
+            .set(name("IP"), nic.ip.map(|ip| ip.to_string()).unwrap_or_default())
+            .set(name("MAC"), &nic.mac)
+            .set(name("MODE"), params.mode)
+            .set(name("LINK"), &params.link)
+            .set(name("VLAN"), &params.vlan);
+        if let Some(given) = &nic.name {
+            env = env.set(name("NAME"), given);
+        }
+        match params.mode {
+            NicMode::Bridged | NicMode::Openvswitch => env.set(name("BRIDGE"), &params.link),
+            NicMode::Routed => env,
+        }
+    }
+
+    fn with_disk(self, disk: &Disk) -> Self {
+        let name = |part: &str| format!("INSTANCE_DISK{}_{part}", disk.index);
+        let mut env = self
+            .set(name("UUID"), disk.uuid)
+            .set(name("SIZE"), disk.size.0)
+            .set(name("MODE"), disk.mode.as_str())
+            .set(name("DEV_TYPE"), disk.template());
+        if let Some(given) = &disk.name {
+            env = env.set(name("NAME"), given);
+        }
+        for (part, value) in disk.location.id() {
+            env = env.set(name(part), value);
+        }
+        env
+    }
+}

@@ -1,0 +1,124 @@
+//! OP_IMAGE_ADD, which Ganeti does not have.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::images::{ImageSource, is_checksum, is_download, without_query};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::ImageAdd;
+use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::units::{MiB, Millis};
+
+use super::NewImage;
+use crate::node::asked::usable;
+use crate::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
+
+fn check_place(field: &str, place: &str) -> Result<(), Fault> {
+    gantry_model::config::images::check_place(place)
+        .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
+}
+
+fn check_keyring(place: &str) -> Result<(), Fault> {
+    if is_download(place) {
+        return Err(wrong_input(
+            "keyring must be a file on the node: a downloaded one would prove nothing",
+        ));
+    }
+    check_place("keyring", place)
+}
+
+fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
+    let master = state.master.and_then(|uuid| state.nodes.get(&uuid)).map(|node| &node.name);
+    let name = op.node_name.as_ref().or(master).ok_or_else(|| wrong_state("there is no master"))?;
+    usable(state, name).map(AsRef::as_ref)
+}
+
+/// Whether a file is an image. One that has to be verified is not looked into before that, and of a
+/// `.qcow2.xz` it is only known after it is unpacked.
+fn question(op: &ImageAdd) -> Option<Question<MiB>> {
+    let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
+    let is_packed = [".gz", ".xz", ".zst"].iter().any(|it| op.source.ends_with(it));
+    (!has_proof && !is_packed && !is_download(&op.source)).then(|| Question::image(&op.source))
+}
+
+impl LogicalUnit for ImageAdd {
+    type Plan = (NewImage, NodeName);
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_place("source", &self.source)?;
+        if let Some(checksums) = &self.checksums {
+            check_place("checksums", checksums)?;
+        }
+        if let Some(signature) = &self.signature {
+            check_place("signature", signature)?;
+        }
+        if let Some(keyring) = &self.keyring {
+            check_keyring(keyring)?;
+        }
+        let proofs = [&self.checksum, &self.checksums, &self.signature, &self.keyring];
+        let has_proof = proofs.iter().any(|proof| proof.is_some());
+        Err(wrong_input(if self.checksum.as_deref().is_some_and(|it| !is_checksum(it)) {
+            "checksum must be a SHA-256 or SHA-512: 64 or 128 hexadecimal digits"
+        } else if self.signature.is_some() != self.keyring.is_some() {
+            "signature and keyring must be given together"
+        } else if has_proof && self.no_verify {
+            "no_verify cannot be used with a checksum or a signature"
+        } else if is_download(&self.source) && !has_proof && !self.no_verify {
+            "a download needs --checksum, --checksums or --signature; --no-verify accepts it anyway"
+        } else {
+            return Ok(());
+        }))
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let node = node_of(self, state)?.uuid;
+        Ok(question(self).map(|it| (node, it.into())).into_iter().collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        state.check_new_image(&self.image_name)?;
+        let node = node_of(self, state)?;
+        question(self).map(|it| need(facts, node, &it)).transpose()?;
+        Ok((
+            NewImage::on(node.uuid, &self.image_name, without_query(&self.source), facts),
+            node.name.clone(),
+        ))
+    }
+
+    fn steps(&self, (new, node): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Self { source: image, checksum, checksums, signature, keyring, .. } = self.clone();
+        let downloads =
+            checksums.iter().chain(&signature).chain([&image]).any(|it| is_download(it));
+        let source = ImageSource { image, checksum, checksums, signature, keyring };
+        let reports =
+            done.iter().filter(|it| it.answer::<NodeImage>() == Some(&ImageAnswer::Downloading));
+        let download = |nth| {
+            // A canceled job ends at its next report.
+            let report_after = Millis(match nth {
+                0..12 => 5_000,
+                12..240 => 15_000,
+                _ => 300_000,
+            });
+            let action = ImageAction::Download { source: source.clone(), report_after };
+            let step = new.step("download the image", action);
+            match nth {
+                0 => step.says(format!("Downloading to node {node}")),
+                _ => step.undone_by(None),
+            }
+        };
+        let mut steps: Vec<_> =
+            (0..reports.count() + usize::from(downloads)).map(download).collect();
+        let store = new.step("store the image", ImageAction::Store { source });
+        steps.push(store.says(format!("Storing {} on node {node}", new.source)));
+        steps.push(new.add(done));
+        steps
+    }
+}

@@ -1,0 +1,57 @@
+//! OP_IMAGE_CAPTURE, which Ganeti does not have.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Volume;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::ImageCapture;
+use gantry_model::rpc::calls::ImageAction;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+
+use super::NewImage;
+use crate::instance::check_finished;
+use crate::steps::disk_damage::check_intact;
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{LogicalUnit, wrong_state};
+
+impl LogicalUnit for ImageCapture {
+    type Plan = (NewImage, Volume);
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        state.check_new_image(&self.image_name)?;
+        let instance = guest::find(state, &self.instance_name)?;
+        let (node, name) = (guest::primary(state, instance)?, &instance.name);
+        let has_data = instance.disk_template.rules().kind != DiskKind::Record;
+        let Some(disk) = instance.disks.first().filter(|disk| has_data && !disk.is_firmware())
+        else {
+            return Err(wrong_state(format!("instance {name} has no disk with data")));
+        };
+        if guest::running(facts, instance, node)?.is_some() {
+            return Err(wrong_state(format!("instance {name} is running; shut it down first")));
+        }
+        guest::not_elsewhere(state, facts, instance, None)?;
+        check_finished(instance).and(check_intact(instance))?;
+        let new = NewImage::on(node.uuid, &self.image_name, &format!("instance {name}"), facts);
+        Ok((new, instance.volume(disk, node.uuid)))
+    }
+
+    fn steps(&self, (new, disk): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let copy = new.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
+        let copy = copy.says(format!("Copying disk 0 of {}", new.source));
+        let mut steps = Replicas::among(vec![disk.clone()], new.node).written(vec![copy]);
+        steps.push(new.add(done));
+        steps
+    }
+}

@@ -1,0 +1,143 @@
+//! The cluster's images: their opcodes, and what the OS `image:NAME` means for an instance.
+//!
+//! Images have no locks. Each has its own id from the start, and the configuration refuses a name
+//! that is taken or an image that is gone; the job that loses then rolls back.
+
+mod add;
+mod capture;
+mod remove;
+#[cfg(test)]
+mod tests;
+
+use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
+use gantry_model::config::images::{Image, ImageChange, image_of};
+use gantry_model::config::{Cluster, Instance};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::names::ImageName;
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::instance::OS_IMAGE;
+use super::{some_names, wrong_input};
+use crate::steps::guest;
+
+pub(super) fn find<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fault> {
+    let found = cluster.images.iter().find(|it| it.name.as_str() == name);
+    found.ok_or_else(|| {
+        let known = some_names(cluster.images.iter().map(|it| it.name.as_str()));
+        let hint =
+            known.map_or("`gnt-image add` adds one".into(), |all| format!("there are {all}"));
+        Fault::new(FaultCode::UnknownEntity, format!("image {name:?} does not exist; {hint}"))
+    })
+}
+
+/// What cloud-init is told, if the instance has an image as its OS. That need not exist any more.
+///
+/// A plain `os-image` gets a seed only if a parameter asks for one: it may be the disk of a machine
+/// that is set up already, whose host keys cloud-init would replace.
+pub(super) fn cloud_init(
+    cluster: &Cluster,
+    instance: &Instance,
+) -> Result<Option<Box<CloudInit>>, Fault> {
+    let parameters = if image_of(&instance.os).is_some() {
+        cluster.settings.os.filled(&instance.os, &instance.osparams)
+    } else {
+        let mut own = instance.osparams.clone();
+        let is_plain_image = instance.os.is_empty() && own.contains_key(OS_IMAGE);
+        own.retain(|name, _| PARAMETERS.contains(&name.as_str()));
+        if !is_plain_image || own.is_empty() {
+            return Ok(None);
+        }
+        own
+    };
+    let read = CloudInit::from_parameters(&parameters).map_err(|it| wrong_input(it.to_string()))?;
+    Ok(read.map(Box::new))
+}
+
+/// A line for the job's log if a change gives an existing instance its first seed.
+pub(super) fn new_seed_warning(
+    cluster: &Cluster,
+    old: &Instance,
+    new: &Instance,
+) -> Option<String> {
+    let has_seed = |instance| matches!(cloud_init(cluster, instance), Ok(Some(_)));
+    let text = " - WARNING: At its next start, cloud-init sets the guest up as a new machine, with \
+                new ssh host keys and network settings; -O cloud-init=no prevents that";
+    (!has_seed(old) && has_seed(new)).then(|| text.to_owned())
+}
+
+/// Refuses parameters of an image that would have no effect.
+pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
+    if let (Some(_), Some(name)) =
+        (image_of(&instance.os), instance.osparams_private.names().next())
+    {
+        return Err(not_hidden(name));
+    }
+    if image_of(&instance.os).is_some() && instance.osparams.contains_key(OS_IMAGE) {
+        let os = &instance.os;
+        return Err(wrong_input(format!(
+            "{OS_IMAGE} and {os} cannot be used together; -o '' removes the OS"
+        )));
+    }
+    match (cloud_init(cluster, instance)?, instance.hypervisor()) {
+        (None, _) | (_, HypervisorKind::Kvm | HypervisorKind::Fake) => Ok(()),
+        (_, kind) => {
+            Err(wrong_input(format!("hypervisor {kind} has no cloud-init; give -O cloud-init=no")))
+        }
+    }
+}
+
+pub(super) fn not_hidden(name: &str) -> Fault {
+    wrong_input(format!(
+        "OS parameter {name}: the parameters of an image cannot be private or secret"
+    ))
+}
+
+/// An image that is about to be made.
+#[derive(Serialize, Deserialize)]
+pub struct NewImage {
+    uuid: ImageUuid,
+    name: ImageName,
+    source: String,
+    ctime: Timestamp,
+    node: NodeUuid,
+}
+
+impl NewImage {
+    fn on(node: NodeUuid, name: &ImageName, source: &str, facts: &Facts) -> Self {
+        let uuid = ImageUuid(guest::derived(facts, "image", 0));
+        Self { uuid, name: name.clone(), source: source.to_owned(), ctime: facts.now, node }
+    }
+
+    fn step(&self, name: &str, action: ImageAction) -> Step {
+        let call = |action| Act::call(self.node, NodeImage { image: self.uuid, action });
+        Step::new(name, call(action)).undone_by(call(ImageAction::Remove))
+    }
+
+    /// The last step. What the image contains is only known by then, so a plan shows no size.
+    fn add(&self, done: &[StepRecord]) -> Step {
+        let content = done.iter().find_map(|record| match record.answer::<NodeImage>()? {
+            ImageAnswer::Stored(content) => Some(content.clone()),
+            ImageAnswer::Downloading => None,
+        });
+        let is_known = content.is_some();
+        let content = content.unwrap_or_default();
+        let (name, source) = (self.name.clone(), self.source.clone());
+        let says = format!(
+            "Adding image {name}, for disks of {} or more; use it with -o image:{name}",
+            content.size
+        );
+        let nodes = [self.node].into();
+        let image = Image { uuid: self.uuid, name, content, source, ctime: self.ctime, nodes };
+        let add = Act::change(ConfigDelta::Image(ImageChange::Add(Box::new(image))));
+        Step::new(format!("add image {}", self.name), add)
+            .settles()
+            .says_if(is_known.then_some(says))
+    }
+}

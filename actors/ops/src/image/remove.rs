@@ -1,0 +1,59 @@
+//! OP_IMAGE_REMOVE, which Ganeti does not have.
+
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::images::ImageChange;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::ImageRemove;
+use gantry_model::rpc::calls::{ImageAction, NodeImage};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use crate::node::asked::Asked;
+use crate::{LogicalUnit, one_stage, some_names};
+
+impl LogicalUnit for ImageRemove {
+    type Plan = Vec<Step>;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    /// Only to find out which nodes answer.
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::BootId))
+    }
+
+    /// The configuration first, so that it never names an image without copies. Then all nodes,
+    /// because one may have a part, or be fetching it; before them those that it fetches from.
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
+        let image = super::find(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
+        let answers = |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();
+        let (mut online, mut silent): (Vec<_>, Vec<_>) = state.nodes.values().partition(answers);
+        online.sort_by_key(|node| !image.nodes.contains(&node.uuid));
+        silent.retain(|node| image.nodes.contains(&node.uuid));
+        let warning = some_names(silent.iter().map(|node| node.name.as_str())).map(|names| {
+            let file = format!("image-store/{}.raw", image.uuid);
+            format!(" - WARNING: Nodes that are down keep their copy; remove {file} on {names}")
+        });
+        let remove = Act::change(ConfigDelta::Image(ImageChange::Remove(image.uuid)));
+        let mut steps = vec![
+            Step::new(format!("remove image {}", image.name), remove).settles().says_if(warning),
+        ];
+        steps.extend(online.iter().map(|node| {
+            let call = NodeImage { image: image.uuid, action: ImageAction::Remove };
+            let name = format!("remove image-store/{}.raw on node {}", image.uuid, node.name);
+            Step::new(name, Act::call(node.uuid, call)).may_fail()
+        }));
+        Ok(steps)
+    }
+
+    fn steps(&self, plan: &Vec<Step>, _done: &[StepRecord]) -> Vec<Step> {
+        plan.clone()
+    }
+}

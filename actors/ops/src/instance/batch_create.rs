@@ -1,0 +1,155 @@
+//! OP_INSTANCE_MULTI_ALLOC (rows O32, X156).
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};
+use crate::steps::follow_ups::FollowUps;
+use crate::steps::guest;
+use crate::{LogicalUnit, allocator, one_stage, some_names, wrong_input};
+
+/// Most instances of a batch. Higher makes log entries of several megabytes.
+const INSTANCES_MAX: usize = 1_000;
+
+/// The same if the cluster chooses their nodes. Higher holds up the master while it calculates.
+const PLACED_MAX: usize = 200;
+
+/// What was decided.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Plan {
+    jobs: FollowUps,
+    allocatable: Vec<InstanceName>,
+    failed: Vec<InstanceName>,
+}
+
+fn needs_nodes(op: &InstanceMultiAlloc) -> bool {
+    op.instances.iter().any(|one| one.pnode.is_none())
+}
+
+fn choice<'a>(
+    op: &'a InstanceMultiAlloc,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<Choice<'a>, Fault> {
+    let cluster = guest::cluster(state)?;
+    op.instances.iter().try_for_each(|one| allocator::eligible(one, state).map(drop))?;
+    let mut nodes = takers(state);
+    nodes.retain(|node| facts.answer(node.uuid, &Question::node()).is_some());
+    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Many(&op.instances), fit })
+}
+
+fn check_one(op: &InstanceCreate, chooses: bool) -> Result<(), Fault> {
+    if op.iallocator.is_some() {
+        return Err(wrong_input("iallocator can only be given for the whole batch"));
+    }
+    if op.osparams_secret.names().next().is_some() {
+        return Err(wrong_input("secret OS parameters cannot be used in a batch"));
+    }
+    if op.mode != gantry_model::opcodes::CreateMode::Create {
+        return Err(wrong_input("mode: a batch cannot import"));
+    }
+    if chooses && op.pnode.is_some() {
+        return Err(wrong_input("either all instances name their nodes, or none does"));
+    }
+    op.arguments()
+}
+
+impl LogicalUnit for InstanceMultiAlloc {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let (chooses, n_instances) = (needs_nodes(self), self.instances.len());
+        if n_instances == 0 || n_instances > if chooses { PLACED_MAX } else { INSTANCES_MAX } {
+            return Err(wrong_input(format!(
+                "instances: a batch has 1 to {PLACED_MAX} instances, or up to {INSTANCES_MAX} if \
+                 they name their nodes; this one has {n_instances}"
+            )));
+        }
+        let mut names = BTreeSet::new();
+        for one in &self.instances {
+            let name = &one.instance_name;
+            if !names.insert(name) {
+                return Err(wrong_input(format!("instances: {name} is given twice")));
+            }
+            check_one(one, chooses).map_err(|fault| Fault {
+                message: format!("instance {name}: {}", fault.message),
+                ..fault
+            })?;
+        }
+        check_iallocator(self.iallocator.as_ref(), &[&self.instances[0].pnode])
+    }
+
+    /// None: each creation checks under its own locks that its node still has room.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if needs_nodes(self) {
+            node_queries(self.iallocator.as_ref(), state)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if !needs_nodes(self) {
+            return Vec::new();
+        }
+        allocator::question(self.iallocator.as_ref(), state, || choice(self, state, facts))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let names = self.instances.iter().map(|one| &one.instance_name);
+        if let Some(names) = some_names(names.filter(|it| state.instance_by_name(it).is_some())) {
+            let text = format!("these instances are already in the cluster: {names}");
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        let places = needs_nodes(self).then(|| choice(self, state, facts)?.choose_all());
+        let (places, mut plan) = (places.transpose()?, Plan::default());
+        for one in &self.instances {
+            let (name, mut one) = (one.instance_name.clone(), one.clone());
+            match places.as_ref().map(|places| places.of(&name)) {
+                Some(Err(why)) => {
+                    plan.jobs
+                        .lines
+                        .push(format!(" - WARNING: No place for instance {name}: {why}"));
+                    plan.failed.push(name);
+                    continue;
+                }
+                Some(Ok(nodes)) => {
+                    (one.pnode, one.snode) = (nodes.first().cloned(), nodes.get(1).cloned());
+                    one.group_name = None;
+                }
+                None => {}
+            }
+            plan.jobs.add(one);
+            plan.allocatable.push(name);
+        }
+        Ok(plan)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        plan.jobs.steps()
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(BatchAllocation {
+            jobs: Vec::new(),
+            allocatable: plan.allocatable.clone(),
+            failed: plan.failed.clone(),
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! The optional checks of a new name (rows S49, C219): it resolves on the master, and no machine
+//! answers at its address. Unlike in Ganeti, the name is never replaced by the resolver's.
+
+use std::net::IpAddr;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+
+use crate::{given, wrong_input};
+
+pub(crate) struct NameCheck<'a> {
+    pub(crate) name: &'a InstanceName,
+    pub(crate) name_check: bool,
+    pub(crate) ip_check: bool,
+}
+
+impl NameCheck<'_> {
+    pub(crate) fn arguments(&self) -> Result<(), Fault> {
+        match self.ip_check && !self.name_check {
+            true => Err(wrong_input("ip_check: the address check needs the name check")),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn query(&self, state: &ClusterState) -> Option<(NodeUuid, FactQuery)> {
+        let (name, must_be_free) = (self.name.to_string(), self.ip_check);
+        Some((state.master.filter(|_| self.name_check)?, FactQuery::Host { name, must_be_free }))
+    }
+
+    /// The master may have changed since it was asked.
+    pub(crate) fn check(state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
+        let asked = facts.answers.iter().find(|(_, it, _)| matches!(it, FactQuery::Host { .. }));
+        let asked = asked.and_then(|(node, _, fact)| Some((state.nodes.get(node)?, fact)));
+        asked.map_or(Ok(()), |(node, fact)| given(Some(fact), node).map(drop))
+    }
+}
+
+/// The address for `ip=auto`.
+pub(crate) fn resolved(facts: &Facts) -> Result<IpAddr, Fault> {
+    let address = facts.answers.iter().find_map(|(_, _, fact)| match fact {
+        Fact::Host(address) => Some(*address),
+        _ => None,
+    });
+    address.ok_or_else(|| wrong_input("ip=auto needs a new instance with a name check"))
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::opcodes::InstanceCreate;
+    use serde_json::json;
+
+    use crate::rig::Rig;
+    use crate::samples::create;
+    use crate::samples::model::{op, with_nics};
+
+    // covers: S49 C219
+    #[test]
+    fn a_name_must_resolve_only_if_it_is_checked() {
+        let rename = |name_check| {
+            let names = ("web1", "unknown.example");
+            let fields =
+                json!({ "instance_name": names.0, "new_name": names.1, "name_check": name_check });
+            op("INSTANCE_RENAME", fields)
+        };
+        assert!(Rig::with_instance().refusal(rename(true)).1.contains("does not resolve"));
+        Rig::with_instance().run(rename(false));
+    }
+
+    // covers: C221
+    #[test]
+    fn an_interface_can_get_the_address_of_the_name() {
+        let (mut rig, op) = (Rig::new(), with_nics(create(), json!([{ "ip": "auto" }])));
+        assert!(rig.refusal(op.clone()).1.contains("needs a new instance with a name check"));
+        rig.run(InstanceCreate { name_check: true, ..op });
+        let instance = rig.state.instances.values().next().expect("created");
+        assert_eq!(instance.nics[0].ip, Some([192, 0, 2, 99].into()));
+    }
+}

@@ -1,0 +1,95 @@
+//! Parameters of an OS: which ones an instance may have (P14, X74).
+//!
+//! The definition of the OS checks them again before its scripts run (`lu/os`).
+
+use std::collections::BTreeMap;
+
+use gantry_model::config::cloud_init;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::PARAMETER_DEFAULT;
+use gantry_model::params::{PrivateParams, SecretParams};
+
+/// The OS parameter that names an image for disk 0.
+pub(crate) const OS_IMAGE: &str = "os-image";
+
+fn refuse(text: String) -> Result<(), Fault> {
+    Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// Checks a value of [`OS_IMAGE`].
+pub(crate) fn check_image(place: &str) -> Result<(), Fault> {
+    gantry_model::config::images::check_place(place)
+        .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
+}
+
+/// Checks what a change sets [`OS_IMAGE`] to, unless it removes the parameter.
+pub(crate) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), Fault> {
+    changes.get(OS_IMAGE).filter(|it| *it != PARAMETER_DEFAULT).map_or(Ok(()), |it| check_image(it))
+}
+
+/// The private parameters after a change. A removal counts whichever way it is given.
+pub(crate) fn changed_private<'a>(
+    old: &PrivateParams,
+    public: impl Iterator<Item = (&'a String, &'a String)>,
+    private: &PrivateParams,
+) -> PrivateParams {
+    let removed = public.filter(|(_, value)| *value == PARAMETER_DEFAULT);
+    let removed = removed.map(|(name, value)| (name.clone(), value.clone())).collect();
+    old.with(&removed).with(private).without_value(PARAMETER_DEFAULT)
+}
+
+/// What an instance or an opcode has of them: the names.
+pub(crate) struct OsParams<'a> {
+    public: &'a BTreeMap<String, String>,
+    private: &'a PrivateParams,
+    secret: &'a SecretParams,
+}
+
+impl<'a> OsParams<'a> {
+    pub(crate) fn new(
+        public: &'a BTreeMap<String, String>,
+        private: &'a PrivateParams,
+        secret: &'a SecretParams,
+    ) -> Self {
+        Self { public, private, secret }
+    }
+
+    /// Whether the three kinds go together.
+    pub(crate) fn check(&self) -> Result<(), Fault> {
+        let hidden = || {
+            let private = self.private.names().map(|name| (name, "private"));
+            private.chain(self.secret.names().map(|name| (name, "secret")))
+        };
+        if let Some((name, kind)) = hidden().find(|(name, _)| *name == OS_IMAGE) {
+            return refuse(format!(
+                "OS parameter {name} cannot be {kind}: jobs show which image they copy"
+            ));
+        }
+        let mut seen: BTreeMap<&str, &str> =
+            self.public.keys().map(|name| (name.as_str(), "public")).collect();
+        for (name, kind) in hidden() {
+            if let Some(before) = seen.insert(name, kind) {
+                return refuse(format!(
+                    "Cannot assign multiple values to OS parameters: {name:?} is given as a \
+                     {before} and as a {kind} one"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether there is an OS that they belong to.
+    pub(crate) fn check_owner(&self, os: &str) -> Result<(), Fault> {
+        let has_image = self.public.contains_key(OS_IMAGE);
+        let is_for_cloud_init = |name: &&str| has_image && cloud_init::PARAMETERS.contains(name);
+        let public = self.public.keys().map(String::as_str).filter(|name| !is_for_cloud_init(name));
+        let mut names = public.chain(self.private.names()).chain(self.secret.names());
+        match names.find(|name| os.is_empty() && *name != OS_IMAGE) {
+            Some(name) => refuse(format!(
+                "unknown OS parameter {name:?}: unless you name an OS with -o, only {OS_IMAGE} is \
+                 allowed, and with it the public parameters of cloud-init"
+            )),
+            None => Ok(()),
+        }
+    }
+}

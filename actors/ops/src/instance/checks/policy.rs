@@ -1,0 +1,196 @@
+//! Whether the instance policy allows an instance (P6, P7).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
+use gantry_model::errors::{Fault, FaultCode};
+
+use crate::steps::guest;
+use crate::{some_names, wrong_state};
+
+/// As the policy of the node's group says.
+pub(crate) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Result<(), Fault> {
+    let found = violations(&defaults.policy(), defaults.cluster, instance);
+    if found.is_empty() {
+        return Ok(());
+    }
+    let (group, found) = (group_name(defaults), found.join(", "));
+    let text = format!("Instance allocation to group {group} violates policy: {found}");
+    Err(Fault::new(FaultCode::PolicyViolation, text))
+}
+
+fn group_name(defaults: Defaults<'_>) -> &str {
+    defaults.group.map_or("", |group| group.name.as_str())
+}
+
+/// Only what the change violates: an instance that is too large in one way can change in another.
+pub(crate) fn check_change(
+    defaults: Defaults<'_>,
+    (old, new): (&Instance, &Instance),
+    ignored: bool,
+) -> Result<Option<String>, Fault> {
+    let policy = defaults.policy();
+    let before = violations(&policy, defaults.cluster, old);
+    let mut found = violations(&policy, defaults.cluster, new);
+    found.retain(|violation| !before.contains(violation));
+    if found.is_empty() {
+        return Ok(None);
+    }
+    refuse_or_warn(
+        format!("the instance policy does not allow this: {}", found.join(", ")),
+        ignored,
+    )
+}
+
+fn refuse_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
+    match ignored {
+        true => Ok(Some(format!(" - WARNING: {text}"))),
+        false => Err(Fault::new(FaultCode::PolicyViolation, text)),
+    }
+}
+
+/// The group is connected to all networks of an instance that is to come (P78).
+pub(crate) fn check_networks(
+    state: &ClusterState,
+    defaults: Defaults<'_>,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let mut networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
+    networks.find(|network| defaults.connection(network.uuid).is_none()).map_or(Ok(()), |network| {
+        Err(wrong_state(format!(
+            "instance {} uses network {}, which is not connected to node group {}; connect it \
+             with `gnt-network connect`",
+            instance.name,
+            network.name,
+            group_name(defaults)
+        )))
+    })
+}
+
+/// A warning that names the instances which only the new policy forbids. They stay as they are.
+pub(crate) fn newly_violating<'a>(
+    instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
+    cluster: &Cluster,
+) -> Option<String> {
+    let breaks = |policy, instance| !violations(policy, cluster, instance).is_empty();
+    let found =
+        instances.filter(|(it, old, new)| old != new && breaks(new, it) && !breaks(old, it));
+    let names = some_names(found.map(|(instance, ..)| &instance.name))?;
+    Some(format!(
+        " - WARNING: After the ipolicy change the following instances violate them: {names}"
+    ))
+}
+
+/// The same of an instance that another node takes over, if that is in another group. In its own an
+/// instance stays what it is: a failover must not depend on a policy that has become stricter. What
+/// is to be ignored is a warning.
+pub(crate) fn check_new_group(
+    state: &ClusterState,
+    (source, target): (&Node, &Node),
+    instance: &Instance,
+    ignored: bool,
+) -> Result<Option<String>, Fault> {
+    if source.group == target.group {
+        return Ok(None);
+    }
+    let defaults = guest::defaults(state, target.uuid)?;
+    check_networks(state, defaults, instance)?;
+    let found = violations(&defaults.policy(), defaults.cluster, instance);
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let text = format!(
+        "Instance does not meet target node group's ({}) instance policy: {}",
+        group_name(defaults),
+        found.join(", ")
+    );
+    refuse_or_warn(text, ignored)
+}
+
+/// What of an instance a policy does not allow.
+pub(crate) fn violations(
+    policy: &InstancePolicy,
+    cluster: &Cluster,
+    instance: &Instance,
+) -> Vec<String> {
+    let beparams = instance.beparams.over(&cluster.beparams);
+    // With exclusive storage the devices of the disks count instead of the estimate (row D103).
+    let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
+    policy.violations(&Measured {
+        memory_size: beparams.maxmem.into(),
+        cpu_count: beparams.vcpus.into(),
+        nic_count: instance.nics.len() as u64,
+        spindle_use: spindles.reduce(u32::saturating_add).unwrap_or(beparams.spindle_use).into(),
+        disk_sizes: instance
+            .disks
+            .iter()
+            .filter(|it| !it.is_firmware())
+            .map(|disk| disk.size.0)
+            .collect(),
+        template: instance.disk_template,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use gantry_model::config::{DiskLocation, DiskTemplate};
+    use gantry_model::ids::GroupUuid;
+    use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::rig::Rig;
+    use crate::samples::{create, failover, migrate, with_mirrored};
+
+    // covers: P2 P6 P7
+    #[test]
+    fn what_the_policy_does_not_allow_is_refused_unless_it_is_to_be_ignored() {
+        let mut rig = Rig::new();
+        let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+        cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
+        let text = "Instance allocation to group default violates policy: Disk template file is \
+                    not allowed (allowed templates: diskless), nic-count value 0 is not in range \
+                    [1, 8], disk-size/1 value 512 is not in range [1024, 1048576]"
+            .to_owned();
+        assert_eq!(rig.refusal(create()), (FaultCode::PolicyViolation, text));
+        rig.run(InstanceCreate { ignore_ipolicy: true, ..create() });
+    }
+
+    // covers: D103
+    #[test]
+    fn the_spindles_of_all_disks_count_instead_of_the_estimate() {
+        let mut rig = Rig::new();
+        rig.run(create());
+        let mut instance = Instance::clone(rig.state.instances.values().next().expect("created"));
+        let cluster = rig.state.cluster.as_ref().expect("there is one");
+        let policy = InstancePolicy::new(vec![instance.disk_template]);
+        let mut found_with = |spindles| {
+            for disk in &mut instance.disks {
+                let (group, name) = ("vg".into(), "lv".into());
+                disk.location = DiskLocation::Plain { group, name, stripes: 1, spindles };
+            }
+            violations(&policy, cluster, &instance).join(", ")
+        };
+        assert!(!found_with(None).contains("spindle") && !found_with(Some(6)).contains("spindle"));
+        assert!(found_with(Some(7)).contains("spindle-use value 14 is not in range [1, 12]"));
+    }
+
+    // covers: P7 S87
+    #[test]
+    fn a_policy_keeps_instances_from_coming_into_a_group_and_not_from_moving_inside() {
+        let mut rig = with_mirrored();
+        rig.change_cluster(|cluster| {
+            cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
+        });
+        for op in [OpCode::from(failover()), migrate().into()] {
+            assert!(rig.check(&op).is_ok(), "{op:?}");
+        }
+        rig.change_node(3, |node| node.group = GroupUuid(Uuid::from_u128(7)));
+        for op in [OpCode::from(failover()), migrate().into()] {
+            let text = rig.refusal(op).1;
+            assert!(text.starts_with("Instance does not meet target node group's"), "{text}");
+        }
+        rig.run(InstanceFailover { ignore_ipolicy: true, ..failover() });
+    }
+}

@@ -1,0 +1,29 @@
+//! OP_INSTANCE_CONSOLE (row O43).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceConsole;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+
+use crate::read_only::Inquiry;
+use crate::steps::guest;
+use crate::{need, wrong_state};
+
+impl Inquiry for InstanceConsole {
+    fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = state.find_instance(self.instance_name.as_str())?;
+        Ok(vec![(instance.primary, guest::guest_query(instance))])
+    }
+
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
+        let instance = state.find_instance(self.instance_name.as_str())?;
+        let node = guest::primary(state, instance)?;
+        match need(facts, node, &guest::guest_question(instance))? {
+            Some(report) if !report.state.is_over() => {
+                Ok(gantry_engine::query::console_of(state, instance))
+            }
+            _ => Err(wrong_state(format!("instance {} is not running", instance.name))),
+        }
+    }
+}

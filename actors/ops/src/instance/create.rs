@@ -1,0 +1,596 @@
+//! OP_INSTANCE_CREATE (rows O31, C60, I1).
+
+mod content;
+mod disks;
+mod import;
+mod live;
+mod mirrored;
+mod nics;
+mod placing;
+mod sizes;
+mod wipe;
+mod words;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{
+    AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
+};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
+use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::InstanceCreate;
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::tags::{check_tags, sorted_tags};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::disks::{check_disk, check_disk_size, create_disk};
+use self::import::{Import, is_import};
+pub(crate) use self::mirrored::create_replica;
+use self::mirrored::{check_secondary, find_secondary, other_replica};
+use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
+pub(crate) use self::sizes::check_sizes;
+pub(crate) use self::wipe::{parts, wipe_disks, wipe_padding, wipe_parts};
+use self::words::beginning;
+use super::checks::communication;
+use super::checks::name::NameCheck;
+use super::checks::nics::{address_locks, keeping, network_locks};
+use super::checks::policy::check_policy;
+use crate::allocator::{check_iallocator, locks_of_chosen, takers};
+use crate::os::Scripts;
+use crate::steps::disk_sizes::reads_as_zeros;
+use crate::steps::imaging::Imaging;
+use crate::steps::mirror::Replicas;
+use crate::steps::{disk_sizes, guest, links};
+use crate::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, given, image, need, one_stage,
+    os,
+};
+
+/// Most disks of one instance.
+const DISKS_MAX: usize = gantry_model::config::DISKS_MAX as usize;
+
+/// Largest disk: 64 TiB, the most that QEMU and the file systems we know take in one image. A
+/// higher number is a mistake in the unit.
+pub(crate) const DISK_SIZE_MAX: MiB = MiB(64 * 1024 * 1024);
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance to be.
+    instance: Instance,
+    node: Node,
+    /// The guest of its first run.
+    spec: GuestSpec,
+    /// Image for disk 0.
+    image: Option<Imaging>,
+    /// What installs its OS afterwards.
+    scripts: Option<Scripts>,
+    /// What fills its disks instead.
+    import: Option<Import>,
+    /// Whether it may be started: one on which nothing is installed is not, whatever was asked for.
+    may_start: bool,
+    /// The volumes that become its disks; empty if new ones are made.
+    adopted: Vec<DiskLocation>,
+    /// What the node's other instances may be promised at most, if it is started.
+    memory_limit: Option<MiB>,
+    /// Whether its disks are wiped.
+    wipes: bool,
+    /// Whether a secondary node was named and there is nothing to do for it.
+    ignores_secondary: bool,
+    /// The nodes that an allocator has chosen; none if they were named.
+    chosen: Vec<NodeName>,
+    /// What is said of that.
+    choice: Option<String>,
+}
+
+fn name_check(op: &InstanceCreate) -> NameCheck<'_> {
+    NameCheck { name: &op.instance_name, name_check: op.name_check, ip_check: op.ip_check }
+}
+
+impl LogicalUnit for InstanceCreate {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        import::check_arguments(self).and_then(|()| check_values(self))
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        // Where both name a lock, the import's mode is the stronger one.
+        let networks: BTreeMap<_, _> =
+            network_locks(state, self.nics.iter()).chain(import::locks(self, state)).collect();
+        let networks =
+            networks.into_iter().chain(communication::lock(state, self.instance_communication));
+        if self.pnode.is_none() {
+            let mut locks = placing::locks(self, stage, state);
+            let networks = networks.filter(|_| stage > 0);
+            locks.changes.extend(networks.map(|(name, mode)| (name, LockChange::Hold(mode))));
+            return Ok(locks);
+        }
+        let secondary = find_secondary(self, state)?.map(|node| node.uuid);
+        let nodes = std::iter::once(find_node(self, state)?.uuid).chain(secondary);
+        let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
+        // Without disks it only takes memory, which the log checks again. So creations on one node
+        // need not wait for each other, and share the flushes of the log.
+        let is_diskless = self.disk_template == DiskTemplate::Diskless;
+        let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
+        let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
+        let first = import::repository_lock(self, state).into_iter().chain([instance]);
+        Ok(one_stage(first.chain(nodes).chain(networks)))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        check_enabled(self.disk_template, guest::cluster(state)?)?;
+        if is_import(self) { import::queries(self, state) } else { queries(self, state) }
+    }
+
+    fn more_rounds(&self) -> u32 {
+        1 + u32::from(is_import(self))
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if !is_import(self) {
+            return last_queries(self, state, facts);
+        }
+        let Ok((op, ..)) = import::fill(self, state, facts) else { return Vec::new() };
+        match facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
+            true => last_queries(&op, state, facts),
+            false => queries(&op, state).unwrap_or_default(),
+        }
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        NameCheck::check(state, facts)?;
+        let plan = if is_import(self) {
+            let (op, os, import) = import::fill(self, state, facts)?;
+            // If this fails, the nodes were not asked.
+            queries(&op, state)?;
+            let plan = decide(&op, state, facts)?;
+            // The guest's metadata and its defaults depend on the OS.
+            let instance = Instance { os, ..plan.instance };
+            let spec = guest::spec(state, &instance, plan.spec.epoch)?;
+            Plan { instance, spec, import: Some(import), ..plan }
+        } else {
+            decide(self, state, facts)?
+        };
+        if self.live {
+            live::check(&plan)?;
+        }
+        // Its ids depend on the time, so that it was asked about a guest with others.
+        let mut answers = facts.answers.iter();
+        let asked = answers.find(|(node, query, _)| {
+            *node == plan.node.uuid && matches!(query, FactQuery::CanRun(_))
+        });
+        if let Some((_, _, answer)) = asked {
+            given(Some(answer), &plan.node)?;
+        }
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
+        if let Some(plan) = plan {
+            return Some(hook(state, plan.instance.nodes()));
+        }
+        let nodes: Vec<NodeUuid> = match self.pnode {
+            // Each of them may be the one.
+            None => takers(state).iter().map(|node| node.uuid).collect(),
+            Some(_) => {
+                let secondary = find_secondary(self, state).ok()?.map(|node| node.uuid);
+                [find_node(self, state).ok()?.uuid].into_iter().chain(secondary).collect()
+            }
+        };
+        Some(hook(state, nodes))
+    }
+
+    /// As in Ganeti its status is whether it is to be started, before and after.
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let env = HookEnv::of_instance(states.before, &plan.instance);
+        let env = env.flag("INSTANCE_STATUS", self.start);
+        match &plan.import {
+            Some(import) => import.hook_env(env),
+            None => env.set("ADD_MODE", "create"),
+        }
+    }
+
+    /// What reads as zeros is not wiped.
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let instance = &plan.instance;
+        let mut steps = make_disks(plan);
+        if !steps.is_empty() {
+            let ports = links::reserve(instance, instance.disks.iter(), None);
+            steps.splice(..0, reserve_addresses(plan).into_iter().chain(ports));
+        }
+        let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
+        let sized = disk_sizes::allocated(instance, done);
+        let mut adds = add_to_config(plan, &sized);
+        match steps.first_mut() {
+            Some(first) => {
+                first.says = Some(beginning(self, plan));
+                first.keeps = (has_networks || !plan.chosen.is_empty() || is_import(self))
+                    .then(|| locks_of_chosen(&instance.name, instance.nodes()));
+            }
+            None => adds.says = adds.says.map(|says| format!("{}\n{says}", beginning(self, plan))),
+        }
+        if plan.wipes {
+            let old = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
+            let wipes =
+                wipe_disks(old.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
+            steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
+        }
+        if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
+            let keep = |step: Step| step.keeps(kept_locks(instance, true));
+            steps.extend(image.preparations().into_iter().map(keep));
+            let write = vec![write_image(instance, &plan.node, disk, image)];
+            steps.extend(
+                Replicas::among(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
+                    .written(write),
+            );
+        }
+        steps.splice(..0, plan.scripts.as_ref().and_then(Scripts::verify));
+        if let Some(import) = &plan.import {
+            steps.extend(import.steps(plan, done));
+        } else if let Some(scripts) = &plan.scripts {
+            steps.extend(scripts.run(OsScript::Create, |step| {
+                let says = "* running the instance OS create scripts...";
+                step.keeps(kept_locks(instance, false)).says(says)
+            }));
+        }
+        steps.extend(last_steps(self, (plan, adds), done));
+        // Only a reserved address keeps a network from being removed without its lock.
+        let networks = instance.nics.iter().filter(|nic| nic.ip.is_none());
+        let networks: BTreeSet<_> = networks.filter_map(|nic| nic.network).collect();
+        let networks = networks.into_iter().map(|it| (LockName::network(it), LockMode::Shared));
+        let networks = networks.chain(plan.import.as_ref().and_then(Import::repository_lock));
+        keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(vec![plan.node.name.clone()])
+    }
+}
+
+/// From the time at which the disks have their content, or the guest no longer needs it there.
+fn last_steps(
+    op: &InstanceCreate,
+    (plan, mut adds): (&Plan, Step),
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let (instance, mut steps) = (&plan.instance, Vec::new());
+    if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
+        steps = Replicas::of(instance, secondary).await_copy(instance, done);
+        if !op.live {
+            adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
+        }
+    }
+    if let Some(live) = plan.import.as_ref().and_then(|it| it.live_steps((plan, &adds), done)) {
+        return [live, steps].concat();
+    }
+    steps.push(adds);
+    if op.start && plan.may_start {
+        steps.push(begin_first_run(plan));
+        let start = guest::start_step(&plan.spec, &plan.node, false);
+        steps.push(start.says("* starting instance..."));
+    }
+    steps
+}
+
+/// The arguments, which an import checks again with those of its export.
+fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
+    name_check(op).arguments()?;
+    if !(is_import(op) && op.disks.is_empty()) {
+        disks::check_arguments(op)?;
+    }
+    mirrored::check_arguments(op)?;
+    check_iallocator(op.iallocator.as_ref(), &[&op.pnode, &op.snode])?;
+    if op.group_name.is_some() && op.pnode.is_some() {
+        let text = "group_name and pnode are both given: a node is already in a group";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    check_sizes(&op.beparams)?;
+    check_tags(&op.tags).map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
+    op.hypervisor.map_or(Ok(()), |kind| hvparams_of(op, kind).map(drop))?;
+    check_arguments(&op.nics)?;
+    content::check_arguments(op)
+}
+
+fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let mut queries = Vec::from_iter(name_check(op).query(state));
+    if op.pnode.is_none() {
+        queries.extend(placing::facts(op, state)?);
+        return Ok(queries);
+    }
+    let node = find_node(op, state)?;
+    // One that may not be used is not asked either: it might not answer.
+    check_node(node)?;
+    let (node, cluster) = (node.uuid, guest::cluster(state)?);
+    queries.push((node, FactQuery::Node));
+    if let Some(secondary) = find_secondary(op, state)? {
+        check_secondary(secondary, node)?;
+        let asked = disks::queries(op, cluster).into_iter().chain([FactQuery::Node]);
+        queries.extend(asked.map(|query| (secondary.uuid, query)));
+    }
+    queries.extend(disks::queries(op, cluster).into_iter().map(|query| (node, query)));
+    queries.extend(content::queries(op).map(|query| (node, query)));
+    Ok(queries)
+}
+
+/// Whether the node can run the guest is asked before its disks are made. What an allocator
+/// program chooses is not known yet.
+fn last_queries(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Vec<(NodeUuid, FactQuery)> {
+    if op.pnode.is_none() {
+        let choice = || placing::choice(op, state, facts);
+        let question = allocator::question(op.iallocator.as_ref(), state, choice);
+        if !question.is_empty() {
+            return question;
+        }
+    }
+    let plan = decide(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
+    plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
+}
+
+/// Whether a node can run the guest; its disks are not there yet.
+fn can_run(spec: &GuestSpec) -> FactQuery {
+    Question::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
+}
+
+/// Everything but whether the node can run the guest.
+fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+    let cluster = guest::cluster(state)?;
+    if state.instance_by_name(&op.instance_name).is_some() {
+        let text = format!("Instance '{}' is already in the cluster", op.instance_name);
+        return Err(Fault::new(FaultCode::AlreadyExists, text));
+    }
+    if op.pnode.is_none() {
+        let choice = placing::choice(op, state, facts)?;
+        let chosen = choice.choose()?;
+        let (pnode, snode) = (chosen.first().cloned(), chosen.get(1).cloned());
+        let placed = InstanceCreate { pnode, snode, ..op.clone() };
+        let choice = Some(choice.says(&op.instance_name, &chosen));
+        return Ok(Plan { chosen, choice, ..decide(&placed, state, facts)? });
+    }
+    let node = find_node(op, state)?;
+    check_node(node)?;
+    let secondary = other_replica(op, state, node, facts)?;
+    let hvparams = choose_hypervisor(op, cluster)?;
+    check_enabled(op.disk_template, cluster)?;
+    let defaults = guest::defaults(state, node.uuid)?;
+    let nics = new_nics(op, defaults, state, facts)?;
+    disks::check_room(op, cluster, node, facts)?;
+    let network_port = network_port(state, &os::hvparams(op, &hvparams, cluster), facts)?;
+    let mut instance = Instance {
+        nics,
+        network_port,
+        secondary,
+        ..new_instance(op, defaults, node, hvparams, facts)
+    };
+    let image = || Imaging::of((state, facts), (&instance, node), &op.osparams_secret);
+    let image = if content::installs(op) { image()? } else { None };
+    let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
+    crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
+    links::wire(state, facts, &mut instance)?;
+    let mut spec = guest::spec(state, &instance, RunEpoch(1))?;
+    guest::check_parameters(cluster, &instance)?;
+    if !op.ignore_ipolicy {
+        check_policy(defaults, &instance)?;
+    }
+    os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
+    let may_start = op.start && !op.no_install;
+    let scripts = content::scripts(op, (state, facts), (&instance, node))?;
+    let helper = scripts.as_ref().and_then(|it| it.helper.as_ref());
+    spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);
+    check_hypervisor(node, &spec, facts)?;
+    let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
+    let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
+    // Others can take the memory while the node is shared, or released for a sync or a script.
+    let is_unlocked =
+        op.disks.is_empty() || secondary.is_some() || scripts.is_some() || is_import(op);
+    let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
+    let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
+    let ignores_secondary = secondary.is_none() && op.snode.is_some();
+    let node = node.as_ref().clone();
+    Ok(Plan {
+        instance,
+        node,
+        spec,
+        image,
+        scripts,
+        import: None,
+        may_start,
+        adopted,
+        memory_limit,
+        wipes,
+        ignores_secondary,
+        chosen: Vec::new(),
+        choice: None,
+    })
+}
+
+fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook {
+    let nodes = state.master.into_iter().chain(nodes).collect();
+    Hook::on("instance-add", HookObject::Instance, nodes)
+}
+
+/// Checks each value alone. Which of them exclude each other depends on the cluster's defaults.
+fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
+    match op.hvparams.names().find(|name| CLUSTER_ONLY.contains(name)) {
+        Some(name) => {
+            let text = format!("parameter {name} can only be set for the whole cluster");
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+        None => op.hvparams.of(kind).map_err(|error| guest::refused(&error)),
+    }
+}
+
+fn find_node<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+) -> Result<&'a std::sync::Arc<Node>, Fault> {
+    let Some(name) = &op.pnode else {
+        return Err(Fault::new(FaultCode::InternalError, "no node has been chosen"));
+    };
+    state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
+}
+
+fn check_node(node: &Node) -> Result<(), Fault> {
+    let unfit = if node.offline {
+        "offline"
+    } else if node.drained {
+        "drained"
+    } else if !node.vm_capable {
+        "non-vm_capable"
+    } else {
+        return Ok(());
+    };
+    let text = format!("Cannot use {unfit} primary node '{}'", node.name);
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+fn choose_hypervisor(op: &InstanceCreate, cluster: &Cluster) -> Result<HvOverrides, Fault> {
+    let Some(kind) = op.hypervisor.or(cluster.enabled_hypervisors.first().copied()) else {
+        return Err(Fault::new(FaultCode::WrongState, "no hypervisor is enabled"));
+    };
+    if op.instance_communication {
+        communication::check_hypervisor(kind)?;
+    }
+    if cluster.enabled_hypervisors.contains(&kind) {
+        return hvparams_of(op, kind);
+    }
+    let enabled: Vec<&str> =
+        cluster.enabled_hypervisors.iter().copied().map(HypervisorKind::as_str).collect();
+    let enabled = enabled.join(",");
+    let text = format!("Selected hypervisor ({kind}) not enabled in the cluster ({enabled})");
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+pub(crate) fn check_enabled(template: DiskTemplate, cluster: &Cluster) -> Result<(), Fault> {
+    if cluster.enabled_disk_templates.contains(&template) {
+        return Ok(());
+    }
+    let enabled: Vec<&str> =
+        cluster.enabled_disk_templates.iter().copied().map(DiskTemplate::as_str).collect();
+    let text = format!(
+        "Disk template '{template}' is not enabled in cluster. Enabled disk templates are: {}",
+        enabled.join(",")
+    );
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+fn new_instance(
+    op: &InstanceCreate,
+    defaults: Defaults<'_>,
+    node: &Node,
+    hvparams: HvOverrides,
+    facts: &Facts,
+) -> Instance {
+    let uuid = InstanceUuid(guest::derived(facts, "instance", 0));
+    let disks = disks::new_disks(op, defaults, uuid, facts);
+    Instance {
+        uuid,
+        name: op.instance_name.clone(),
+        primary: node.uuid,
+        secondary: None,
+        hvparams,
+        beparams: op.beparams.clone(),
+        os: op.os_type.clone().unwrap_or_default(),
+        osparams: op.osparams.clone(),
+        osparams_private: op.osparams_private.clone(),
+        disk_template: op.disk_template,
+        disks,
+        nics: Vec::new(),
+        admin_state: AdminState::Down,
+        run_epoch: RunEpoch(0),
+        open_migration: None,
+        unstopped: BTreeSet::new(),
+        snapshots: Vec::new(),
+        ctime: facts.now,
+        mtime: facts.now,
+        serial: Serial(1),
+        tags: sorted_tags(&op.tags),
+        network_port: None,
+    }
+}
+
+/// The node must know the hypervisor, even if the guest is not to be started now.
+fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), Fault> {
+    let info = need(facts, node, &Question::node())?;
+    let kind = spec.hvparams.kind();
+    if !info.hypervisors.iter().any(|(known, _)| *known == kind) {
+        let text = format!("node {} has no usable hypervisor {kind}", node.name);
+        return Err(Fault::new(FaultCode::EnvironmentError, text));
+    }
+    Ok(())
+}
+
+/// The disks, each on all its nodes.
+fn make_disks(plan: &Plan) -> Vec<Step> {
+    let Plan { instance, node, adopted, .. } = plan;
+    let mut steps = Vec::new();
+    for (idx, disk) in instance.disks.iter().enumerate() {
+        steps.push(match adopted.get(idx) {
+            Some(from) => disks::adopt_disk(instance, node, disk, from),
+            None => disks::create_disk(instance, node, disk),
+        });
+        steps.extend(instance.secondary.map(|node| create_replica(instance, node, disk)));
+    }
+    steps
+}
+
+/// The instance, and with `node_res` what its nodes lend it. Row L41: with the disks there the node
+/// itself is free for others; row L42: with the image on them so are its resources.
+fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> {
+    let mut kept = vec![
+        (LockName::bgl(), LockMode::Shared),
+        (LockName::instance(&instance.name), LockMode::Exclusive),
+    ];
+    if node_res {
+        let lent = instance.nodes().map(LockName::node_res);
+        kept.extend(lent.map(|name| (name, LockMode::Exclusive)));
+    }
+    kept
+}
+
+fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -> Step {
+    image
+        .write(node.uuid, instance.volume(disk, node.uuid))
+        .keeps(kept_locks(instance, true))
+        .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))
+}
+
+/// From here on the instance is there, whatever becomes of its first start (row I1).
+fn add_to_config(Plan { memory_limit, import, .. }: &Plan, instance: &Instance) -> Step {
+    let check =
+        memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
+    let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));
+    let reserved = import.iter().map(|it| it.outside.clone()).filter(|it| !it.is_empty());
+    let release = reserved
+        .map(|addresses| ConfigDelta::AddressesRelease { instance: instance.uuid, addresses });
+    let add = Act::Config(check.into_iter().chain([add]).chain(release).collect());
+    Step::new(format!("add instance {}", instance.name), add)
+        .keeps(kept_locks(instance, false))
+        .settles()
+        .says(format!(
+            "adding instance {} to cluster config\nadding disks to cluster config",
+            instance.name
+        ))
+}
+
+fn begin_first_run(plan: &Plan) -> Step {
+    let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
+    let act = guest::change(plan.instance.uuid, plan.instance.serial, start);
+    Step::new("begin the first run of the instance", act)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! What is put on the disks of a new instance: an image, an OS, both, or nothing.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::{Instance, Node};
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::InstanceCreate;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+
+use super::disks;
+use super::import::is_import;
+use crate::instance::checks::osparams::{OS_IMAGE, OsParams, check_image};
+use crate::os::Scripts;
+use crate::{os, wrong_input};
+
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let refuse = |text: String| Err(wrong_input(text));
+    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
+    if is_import(op) {
+        return params.check();
+    }
+    let image = image(op);
+    let os = op.os_type.as_deref().unwrap_or_default();
+    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
+        let typo =
+            op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
+        return refuse(format!(
+            "No guest OS or OS image specified: give -o OS, -O {OS_IMAGE}=PATH{typo}, or \
+             --no-install for empty disks"
+        ));
+    }
+    params.check().and_then(|()| params.check_owner(os))?;
+    if image_of(os).is_some() && installs(op) && op.disks.is_empty() {
+        return refuse(format!("{os} needs a disk to copy it to"));
+    }
+    match image {
+        None => Ok(()),
+        Some(_) if image_of(os).is_some() => {
+            refuse(format!("{OS_IMAGE} and {os} cannot be used together"))
+        }
+        _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),
+        _ if op.disks.is_empty() => refuse(format!("{OS_IMAGE} needs a disk to copy it to")),
+        _ if disks::adopts(op) => {
+            refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
+        }
+        Some(place) => check_image(place),
+    }
+}
+
+/// An import keeps the parameter for a reinstall, but has its own content.
+fn image(op: &InstanceCreate) -> Option<&String> {
+    op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
+}
+
+/// Otherwise its OS is only a label.
+pub(super) fn installs(op: &InstanceCreate) -> bool {
+    !op.no_install && !disks::adopts(op) && !is_import(op)
+}
+
+pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
+    let os = op.os_type.as_deref().unwrap_or_default();
+    !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
+}
+
+/// What installs or imports the instance. An import needs no helper guest.
+pub(super) fn scripts(
+    op: &InstanceCreate,
+    known: (&ClusterState, &Facts),
+    on_node: (&Instance, &Node),
+) -> Result<Option<Scripts>, Fault> {
+    let times =
+        (!is_import(op)).then_some([op.helper_startup_timeout.0, op.helper_shutdown_timeout.0]);
+    let of = || Scripts::to_install(known, on_node, &op.osparams_secret, (op.force_variant, times));
+    runs_scripts(op).then(of).transpose()
+}
+
+/// What the primary node is asked.
+pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
+    let image = image(op).filter(|it| !is_download(it)).map(|path| Question::image(path).into());
+    image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
+}

@@ -1,0 +1,319 @@
+//! The disks of a new instance: from which pools they come, whether there is room, and volumes that
+//! become its disks as they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::{
+    Cluster, Defaults, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume,
+};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::opcodes::{DiskRequest, InstanceCreate};
+use gantry_model::params::is_plain_path;
+use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskRename};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::MiB;
+use uuid::Uuid;
+
+use super::{DISK_SIZE_MAX, DISKS_MAX};
+use crate::steps::{guest, links};
+use crate::{need, wrong_input};
+
+/// Checks what the opcode says of its disks alone.
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+    match (op.disk_template, op.disks.len()) {
+        (DiskTemplate::Diskless, 0) => {}
+        (DiskTemplate::Diskless, _) => return refuse("a diskless instance takes no disks".into()),
+        (template, 0) => return refuse(format!("template {template} needs a disk")),
+        (_, n) if n > DISKS_MAX => return refuse(format!("{n} disks, at most {DISKS_MAX}")),
+        _ => {}
+    }
+    for (idx, disk) in op.disks.iter().enumerate() {
+        check_disk(op.disk_template, idx, disk)?;
+    }
+    check_adoption(op)?;
+    check_directory(op)
+}
+
+/// Checks the request for one new disk.
+pub(crate) fn check_disk(
+    template: DiskTemplate,
+    index: usize,
+    disk: &DiskRequest,
+) -> Result<(), Fault> {
+    if disk.adopt.is_none() {
+        check_disk_size(index, disk.size)?;
+    }
+    if disk.name.as_ref().is_some_and(|name| !is_device_name(name)) {
+        return Err(wrong_input(format!("disk {index}: its name is not {DEVICE_NAME}")));
+    }
+    template.check_options(disk).map_err(|error| wrong_input(format!("disk {index}: {error}")))
+}
+
+/// The limits of the size are the same for every template.
+pub(crate) fn check_disk_size(index: usize, size: MiB) -> Result<(), Fault> {
+    if size.0 == 0 || size > DISK_SIZE_MAX {
+        let text = format!("disk {index}: size {size} is not between 1 and {DISK_SIZE_MAX}");
+        return Err(wrong_input(text));
+    }
+    Ok(())
+}
+
+/// Row S78: all disks or none, and only on a node that is named.
+fn check_adoption(op: &InstanceCreate) -> Result<(), Fault> {
+    let n_adopted = op.disks.iter().filter(|disk| disk.adopt.is_some()).count();
+    let volumes: BTreeSet<_> = op.disks.iter().map(|disk| (&disk.vg, &disk.adopt)).collect();
+    let text = if n_adopted == 0 {
+        return Ok(());
+    } else if n_adopted < op.disks.len() {
+        "either all disks are adopted or none"
+    } else if volumes.len() < n_adopted {
+        "a volume can only be adopted as one disk"
+    } else if op.pnode.is_none() {
+        "name the node that has the volumes to adopt"
+    } else {
+        return Ok(());
+    };
+    Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// Whether the instance takes over volumes with their content.
+pub(super) fn adopts(op: &InstanceCreate) -> bool {
+    op.disks.iter().any(|disk| disk.adopt.is_some())
+}
+
+/// A directory below the cluster's, as Ganeti has it: no way out of it.
+fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
+    let Some(directory) = &op.file_storage_dir else { return Ok(()) };
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+    if !op.disk_template.is_files() {
+        return refuse(format!("template {} has no file storage directory", op.disk_template));
+    }
+    if !is_plain_path(&format!("/{directory}")) || directory.chars().any(char::is_control) {
+        let text = format!(
+            "file storage directory {directory:?} must be a path below the cluster's directory, \
+             without . and .."
+        );
+        return refuse(text);
+    }
+    Ok(())
+}
+
+fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) -> &'a str {
+    disk.vg.as_deref().unwrap_or_else(|| (op.disk_template.rules().pool)(cluster))
+}
+
+/// How much the disks take from each pool. Records take nothing.
+fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
+    let mut needed = BTreeMap::new();
+    if op.disk_template.rules().kind == DiskKind::Record || adopts(op) {
+        return needed;
+    }
+    for disk in &op.disks {
+        needed.entry(pool(op, cluster, disk)).or_insert(MiB(0)).0 += disk.size.0;
+    }
+    needed
+}
+
+fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> Question<MiB> {
+    Question::storage_room_for(op.disk_template, pool, size)
+}
+
+/// A volume that is to be adopted, as the node is asked for it.
+fn adopted(
+    op: &InstanceCreate,
+    cluster: &Cluster,
+    index: u32,
+    disk: &DiskRequest,
+) -> Option<Volume> {
+    let name = disk.adopt.clone()?;
+    Some(Volume {
+        uuid: DiskUuid(Uuid::nil()),
+        instance: InstanceUuid(Uuid::nil()),
+        index,
+        size: MiB(1),
+        mode: disk.mode,
+        replica: None,
+        firmware: None,
+        location: DiskLocation::adopted(op.disk_template, pool(op, cluster, disk), name),
+    })
+}
+
+fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
+    let disks = (0..).zip(&op.disks);
+    disks.filter_map(|(index, disk)| adopted(op, cluster, index, disk)).collect()
+}
+
+/// What the node is asked of the disks.
+pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
+    let rooms =
+        needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
+    let adopted = all_adopted(op, cluster).into_iter();
+    rooms.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
+}
+
+/// What an answer of a node lacks for the disks.
+pub(super) fn lacks(
+    op: &InstanceCreate,
+    cluster: &Cluster,
+    query: &FactQuery,
+    answer: &Fact,
+) -> Option<String> {
+    let (FactQuery::StorageRoom { pool, .. }, Fact::StorageRoom { free }) = (query, answer) else {
+        return None;
+    };
+    let needed = needed(op, cluster).get(pool.as_str()).copied().unwrap_or_default();
+    (*free < needed).then(|| format!("{free} free for disks"))
+}
+
+fn no_pool(template: DiskTemplate) -> Fault {
+    let what = if template.is_files() { "directory" } else { "volume group" };
+    let text = format!("the cluster has no {what} for template {template}");
+    Fault::new(FaultCode::WrongState, text)
+}
+
+/// Whether the pools of a node have room for the disks.
+pub(super) fn check_room(
+    op: &InstanceCreate,
+    cluster: &Cluster,
+    node: &Node,
+    facts: &Facts,
+) -> Result<(), Fault> {
+    for (pool, needed) in needed(op, cluster) {
+        if pool.is_empty() {
+            return Err(no_pool(op.disk_template));
+        }
+        let free = need(facts, node, &room_question(op, pool, needed))?;
+        if *free < needed {
+            return Err(links::no_room((op.disk_template, pool), &node.name, needed, *free));
+        }
+    }
+    Ok(())
+}
+
+/// The disks as they will be in the configuration.
+pub(super) fn new_disks(
+    op: &InstanceCreate,
+    defaults: Defaults<'_>,
+    instance: InstanceUuid,
+    facts: &Facts,
+) -> Vec<Disk> {
+    let disk = |(index, request): (u32, &DiskRequest)| {
+        let uuid = DiskUuid(guest::derived(facts, "disk", index));
+        let location = (op.disk_template.rules().locate)(&NewDisk {
+            uuid,
+            index,
+            instance: &op.instance_name,
+            pool: pool(op, defaults.cluster, request),
+            directory: op.file_storage_dir.as_deref(),
+            ext_params: &request.ext_params,
+            defaults,
+        });
+        let location = location.with(request.metavg.as_ref(), request.spindles);
+        let (size, mode, name) = (request.size, request.mode, request.name.clone());
+        Disk {
+            uuid,
+            instance,
+            index,
+            size,
+            mode,
+            name,
+            location,
+            growth: None,
+            damage: None,
+            origin: None,
+        }
+    };
+    (0..).zip(&op.disks).map(disk).collect()
+}
+
+/// Finds the volumes that become disks, and gives the disks their sizes.
+pub(super) fn find_adopted(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    cluster: &Cluster,
+    node: &Node,
+    facts: &Facts,
+    disks: &mut [Disk],
+) -> Result<Vec<DiskLocation>, Fault> {
+    let adopted = all_adopted(op, cluster);
+    for (disk, found) in disks.iter_mut().zip(&adopted) {
+        if found.location.pool().is_empty() {
+            return Err(no_pool(op.disk_template));
+        }
+        let is_shared = op.disk_template.is_everywhere();
+        let is_here = |it: &Instance| is_shared || it.nodes().any(|at| at == node.uuid);
+        let mut known = state.instances.values().filter(|it| is_here(it));
+        let wanted = found.location.logical_volumes();
+        let is_its = |disk: &Disk| {
+            disk.location == found.location
+                || disk.location.logical_volumes().iter().any(|it| wanted.contains(it))
+        };
+        if let Some(owner) = known.find(|instance| instance.disks.iter().any(is_its)) {
+            let text = format!("{} is a disk of instance {}", found.location, owner.name);
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        let mut detached =
+            state.detached.values().filter(|it| is_shared || it.nodes.contains(&node.uuid));
+        if let Some(detached) = detached.find(|it| is_its(&it.disk)) {
+            let text = format!(
+                "{} is a detached disk; `gnt-instance modify --disk attach:uuid={}` adds it to an \
+                 instance",
+                found.location, detached.disk.uuid
+            );
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        let room = need(facts, node, &Question::disk_room(found.clone()))?;
+        if room.in_use {
+            let text = format!(
+                "{} on node {} is in use; unmount it or stop what uses it",
+                found.location, node.name
+            );
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        if !op.disk_template.is_allocated() {
+            disk.location = found.location.clone();
+        }
+        disk.size = room.size.ok_or_else(|| {
+            let text = format!("there is no {} on node {}", found.location, node.name);
+            Fault::new(FaultCode::WrongInput, text)
+        })?;
+    }
+    Ok(adopted.into_iter().map(|disk| disk.location).collect())
+}
+
+/// Makes a disk on a node.
+pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
+    let disk = instance.volume(disk, node.uuid);
+    let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
+    Step::new(format!("create disk {}", disk.index), Act::call(node.uuid, create))
+        .undone_by(Act::call(node.uuid, DiskRemove { disk }))
+}
+
+/// Makes a disk of a volume that exists. To take it back leaves the volume as it was.
+pub(super) fn adopt_disk(
+    instance: &Instance,
+    node: &Node,
+    disk: &Disk,
+    from: &DiskLocation,
+) -> Step {
+    // A device keeps its name, and creating it only checks that it exists.
+    if !disk.template().is_allocated() {
+        return create_disk(instance, node, disk);
+    }
+    let disk = instance.volume(disk, node.uuid);
+    let owner = Some(instance.name.clone());
+    let adopt = DiskRename { disk: disk.clone(), from: from.clone(), owner };
+    let before = Volume { location: from.clone(), ..disk.clone() };
+    let release = DiskRename { disk: before, from: disk.location.clone(), owner: None };
+    Step::new(format!("adopt disk {}", disk.index), Act::call(node.uuid, adopt))
+        .undone_by(Act::call(node.uuid, release))
+}
+
+#[cfg(test)]
+mod tests;

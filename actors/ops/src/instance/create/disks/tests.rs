@@ -1,0 +1,152 @@
+//! Tests of the disks of new instances.
+
+use gantry_model::config::{DiskLocation, DiskTemplate};
+use gantry_model::errors::FaultCode;
+use gantry_model::opcodes::{DiskRequest, InstanceCreate};
+use gantry_model::rpc::calls::{Allocation, Answered, DiskCreate, NodeCall};
+use gantry_model::steps::{Act, StepResult};
+use gantry_model::units::MiB;
+
+use crate::rig::{Rig, done, node_id};
+use crate::samples::{adopt, create, with_volumes};
+
+fn plain() -> InstanceCreate {
+    InstanceCreate { disk_template: DiskTemplate::Plain, ..create() }
+}
+
+fn refused_arguments(op: InstanceCreate) -> String {
+    crate::arguments(&op.into()).expect_err("accepted").message
+}
+
+// covers: D2 D35 D50 S27
+#[test]
+fn volumes_are_in_the_group_of_the_cluster_or_in_their_own() {
+    let mut rig = with_volumes();
+    rig.change_cluster(|cluster| {
+        cluster.settings.diskparams.plain.stripes = Some(2);
+    });
+    let mut op = plain();
+    op.disks[1].vg = Some("vg1".into());
+    rig.run(op);
+    let disks = &rig.instance().disks;
+    for (disk, expected) in disks.iter().zip(["vg0", "vg1"]) {
+        let name = format!("{}.disk{}", disk.uuid, disk.index);
+        let location =
+            DiskLocation::Plain { group: expected.into(), name, stripes: 2, spindles: None };
+        assert_eq!(disk.location, location);
+    }
+}
+
+#[test]
+fn a_cluster_without_a_group_says_so() {
+    let mut rig = with_volumes();
+    rig.change_cluster(|cluster| cluster.settings.vg_name = None);
+    for op in [plain(), adopt()] {
+        let text = "the cluster has no volume group for template plain".to_owned();
+        assert_eq!(rig.refusal(op), (FaultCode::WrongState, text));
+    }
+}
+
+// covers: S78
+#[test]
+fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
+    let mut rig = with_volumes();
+    rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
+    let before = rig.nodes.volumes.clone();
+    let names = ["adopt disk 0", "adopt disk 1", "add instance web1"];
+    assert_eq!(rig.step_names(adopt())[..3], names);
+    let op = adopt().into();
+    let plan = rig.check(&op).expect("not refused");
+    let first = crate::rig::all_steps(&op, &plan).swap_remove(0);
+    rig.act(&first.act).expect("adopted");
+    assert!(rig.nodes.volumes.len() < before.len());
+    rig.act(first.undo.as_ref().expect("can be taken back")).expect("released");
+    assert_eq!(rig.nodes.volumes, before);
+    rig.run(adopt());
+    let sizes: Vec<MiB> = rig.instance().disks.iter().map(|disk| disk.size).collect();
+    assert_eq!((sizes, rig.nodes.volumes.len()), (vec![MiB(1024), MiB(512)], 0));
+}
+
+// covers: S78
+#[test]
+fn a_volume_that_somebody_uses_is_not_adopted() {
+    let mut rig = with_volumes();
+    rig.in_use = true;
+    let text = "volume vg0/old on node node2 is in use; unmount it or stop what uses it".to_owned();
+    assert_eq!(rig.refusal(adopt()), (FaultCode::WrongState, text));
+    rig.in_use = false;
+    let mut missing = adopt();
+    missing.disks[1].adopt = Some("oldest".into());
+    let text = "there is no volume vg0/oldest on node node2".to_owned();
+    assert_eq!(rig.refusal(missing), (FaultCode::WrongInput, text));
+    rig.run(plain());
+    let [disk, _] = &rig.instance().disks[..] else { panic!("two disks") };
+    let DiskLocation::Plain { name, .. } = disk.location.clone() else { panic!("{disk:?}") };
+    let mut op = InstanceCreate { instance_name: "web2".parse().expect("valid"), ..adopt() };
+    op.disks.truncate(1);
+    op.disks[0].adopt = Some(name);
+    let (code, text) = rig.refusal(op);
+    assert_eq!(code, FaultCode::AlreadyExists);
+    assert!(text.ends_with("is a disk of instance web1"), "{text}");
+}
+
+// covers: S78
+#[test]
+fn what_disks_ask_for_must_suit_their_template() {
+    let with = |change: fn(&mut InstanceCreate)| {
+        let mut op = adopt();
+        change(&mut op);
+        refused_arguments(op)
+    };
+    let file = |request| InstanceCreate { disks: vec![request], ..create() };
+    let size = MiB(1);
+    let group = DiskRequest { size, vg: Some("vg0".into()), ..DiskRequest::default() };
+    assert_eq!(refused_arguments(file(group)), "disk 0: template file has no volume groups");
+    let old = DiskRequest { adopt: Some("old".into()), ..DiskRequest::default() };
+    let text = "disk 0: template file cannot adopt an existing disk";
+    assert_eq!(refused_arguments(file(old)), text);
+    let some = with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
+    assert_eq!(some, "either all disks are adopted or none");
+    let same = with(|op| op.disks[1].adopt = Some("old".into()));
+    assert_eq!(same, "a volume can only be adopted as one disk");
+    let anywhere = with(|op| op.pnode = None);
+    assert_eq!(anywhere, "name the node that has the volumes to adopt");
+    let name = with(|op| op.disks[0].adopt = Some("a b".into()));
+    assert!(name.starts_with("disk 0: \"a b\" is not a valid LVM name"), "{name}");
+    let image = with(|op| drop(op.osparams.insert("os-image".into(), "/a".into())));
+    assert_eq!(image, "os-image would overwrite the disks that are adopted");
+}
+
+// covers: D59
+#[test]
+fn disks_that_read_as_zeros_are_not_wiped() {
+    let mut rig = Rig::new();
+    rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
+    let op = create().into();
+    let plan = rig.check(&op).expect("not refused");
+    let mut journal = Vec::new();
+    let mut wiped = Vec::new();
+    while let crate::Next::Step(step) =
+        crate::next(&op, &plan, &journal).expect("the plan can be read")
+    {
+        let mut record = done(*step);
+        if let Act::Call { call, .. } = &record.step.act {
+            match call.as_ref() {
+                // Only the first disk.
+                NodeCall::DiskCreate(create) if create.disk.index == 0 => {
+                    record.result = Some(StepResult::Done(DiskCreate::outcome(Allocation {
+                        size: MiB(1),
+                        reads_as_zeros: true,
+                    })));
+                }
+                NodeCall::DiskWipe(wipe) => wiped.push(wipe.disk.index),
+                _ => {}
+            }
+        }
+        journal.push(record);
+    }
+    wiped.dedup();
+    assert_eq!(wiped, [1]);
+    assert_eq!(crate::replay(&op, &plan, &journal), Ok(()));
+    assert!(rig.nodes.disks.keys().all(|(node, _)| *node == node_id(2)));
+}

@@ -1,0 +1,382 @@
+//! A creation from an export (rows C4, S76, S77, O104), or from a backup, which is described like
+//! one.
+//!
+//! The nodes are first asked for the export. It completes the opcode, which is then checked and
+//! placed like any other.
+
+use gantry_engine::state::{ClusterState, NO_NETWORK};
+use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::config::exports::{FoundExport, HANDSHAKE};
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{Address, Disk, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NetworkUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
+use gantry_model::params::PrivateParams;
+use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::{Plan, disks, kept_locks, live};
+use crate::backup::{compression, config};
+use crate::instance::checks::nics::any_address;
+use crate::node::asked::{Asked, usable};
+use crate::repository::{Task, backup_id};
+use crate::steps::disk_sizes::reads_as_zeros;
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{HookEnv, need, repository, some_names, wrong_input};
+
+/// Where the disks come from.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Import {
+    source: Node,
+    /// The repository of a backup, and its instance.
+    backup: Option<(Repository, InstanceName)>,
+    /// Whether the guest starts from that backup.
+    is_live: bool,
+    /// The handshake, if they come from another cluster.
+    foreign: Option<PrivateParams>,
+    path: String,
+    stamp: u64,
+    old_name: String,
+    /// For each disk: the file that it gets, if any.
+    dumps: Vec<Option<String>>,
+    compression: u8,
+    /// Addresses outside of networks that the export has given it. It has no locks for them.
+    pub(super) outside: Vec<(NetworkUuid, Address)>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) fn is_import(op: &InstanceCreate) -> bool {
+    op.mode != CreateMode::Create
+}
+
+/// The repository and the instance, if it restores a backup.
+fn backup_of(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Option<(Repository, InstanceName)>, Fault> {
+    if op.mode != CreateMode::Restore {
+        return Ok(None);
+    }
+    let instance = path(op).parse().map_err(|error| wrong_input(format!("src_path: {error}")))?;
+    Ok(Some((repository::find(state, op.repository.as_ref())?.clone(), instance)))
+}
+
+/// What the master's node is asked, unless the source is an export.
+fn backup_question(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Option<Question<FoundExport>>, Fault> {
+    if op.mode == CreateMode::RemoteImport {
+        return Ok(Some(Question::offered(&op.source_handshake)));
+    }
+    let id = backup_id(op.backup.as_ref())?;
+    Ok(backup_of(op, state)?
+        .map(|(repository, instance)| Question::backup(&repository, instance, id)))
+}
+
+fn takes_nics(op: &InstanceCreate) -> bool {
+    is_import(op) && !op.no_nics
+}
+
+impl Plan {
+    /// Whether a new disk reads as zeros by the time that it gets its content.
+    pub(super) fn is_blank(&self, disk: &Disk, done: &[StepRecord]) -> bool {
+        self.wipes || reads_as_zeros(disk, done)
+    }
+}
+
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let is_absolute = op.src_path.as_ref().is_some_and(|path| path.starts_with('/'));
+    let has_options = op.src_node.is_some() || op.src_path.is_some() || op.compress != "none";
+    let is_restore = op.mode == CreateMode::Restore;
+    backup_id(op.backup.as_ref())?;
+    let is_remote = op.mode == CreateMode::RemoteImport;
+    let has_handshake = HANDSHAKE.map(|key| op.source_handshake.contains(key));
+    Err(wrong_input(match is_import(op) {
+        _ if has_handshake != [is_remote; 4] => {
+            "mode remote-import and source_handshake, with node, address, authority and secret, \
+             need each other"
+        }
+        _ if is_remote && (op.src_node.is_some() || op.src_path.is_some()) => {
+            "src_node and src_path need mode import"
+        }
+        _ if op.live && !(is_restore && op.start) => "live needs mode restore, and start",
+        _ if !is_restore && (op.repository.is_some() || op.backup.is_some()) => {
+            "repository and backup need mode restore"
+        }
+        _ if is_restore && (op.src_node.is_some() || op.compress != "none") => {
+            "src_node and compress need mode import"
+        }
+        false if has_options || op.identify_defaults || op.no_nics => {
+            "src_node, src_path, compress, identify_defaults and no_nics need mode import"
+        }
+        true if op.no_install || disks::adopts(op) => "an import cannot use no_install or adopt",
+        true if op.os_type.is_some() => "os_type: an import has the OS of its export",
+        true if op.no_nics && !op.nics.is_empty() => "no_nics and nics are both given",
+        true if is_absolute && op.src_node.is_none() => "an absolute --src-dir needs --src-node",
+        _ => return Ok(()),
+    }))
+}
+
+/// Which networks and addresses the export names is not known yet.
+pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName, LockMode)> {
+    let all = state.networks.keys().map(|network| LockName::network(*network));
+    let all = all.chain([any_address()]).filter(|_| takes_nics(op));
+    all.map(|name| (name, LockMode::Exclusive)).collect()
+}
+
+/// Keeps a prune from removing the backup. A repository that does not exist is refused later.
+pub(super) fn repository_lock(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Option<(LockName, LockMode)> {
+    let (repository, _) = backup_of(op, state).ok()??;
+    Some((LockName::repository(&repository.name), LockMode::Shared))
+}
+
+fn path(op: &InstanceCreate) -> &str {
+    op.src_path.as_deref().unwrap_or(op.instance_name.as_str())
+}
+
+pub(super) fn queries(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    if let Some(question) = backup_question(op, state)? {
+        return Ok(vec![(crate::master(state)?.uuid, question.into())]);
+    }
+    Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
+}
+
+fn find<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<(&'a Node, &'a FoundExport), Fault> {
+    if let Some(question) = backup_question(op, state)? {
+        let master = crate::master(state)?;
+        return need(facts, master, &question).map(|found| (master.as_ref(), found));
+    }
+    let (path, question) = (path(op), Question::export(path(op)));
+    if let Some(name) = &op.src_node {
+        need(facts, usable(state, name)?, &question)?;
+    }
+    let (answers, silent) = Asked::of(op.src_node.as_slice(), state)?.answers(facts, &question);
+    let found: Vec<_> =
+        answers.into_iter().filter_map(|(node, it)| Some((node, it.as_deref()?))).collect();
+    match found[..] {
+        [one] => Ok(one),
+        [] => {
+            let place = op.src_node.as_ref().map(|name| format!(" on node {name}"));
+            let text = format!(
+                "there is no export {path}{}; `gnt-backup list` shows all, and --src-dir names one",
+                place.unwrap_or_default()
+            );
+            Err(Fault::new(FaultCode::UnknownEntity, [vec![text], silent].concat().join("\n")))
+        }
+        _ => Err(wrong_input(format!(
+            "several nodes have an export {path}: {}; choose one with --src-node",
+            some_names(found.iter().map(|(node, _)| &node.name)).unwrap_or_default()
+        ))),
+    }
+}
+
+fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
+    match (nic.ip, nic.own_network()) {
+        (Some(IpChoice::Address(ip)), None) => Some((NO_NETWORK, Address(ip))),
+        _ => None,
+    }
+}
+
+/// A copy stays in the networks of its original, where it cannot have the same addresses. Naming an
+/// interface says that a copy is meant. Returns lines for the job's log.
+fn replace_used_addresses(
+    given: &InstanceCreate,
+    nics: &mut [NicRequest],
+    state: &ClusterState,
+) -> Result<Vec<String>, Fault> {
+    let mut lines = Vec::new();
+    for (index, nic) in nics.iter_mut().enumerate() {
+        let named = given.nics.get(index).cloned().unwrap_or_default();
+        if let Some(mac) =
+            nic.mac.take_if(|mac| named.mac.is_none() && state.macs.contains_key(mac))
+        {
+            if given.nics.is_empty() {
+                let text = format!(
+                    "MAC address {mac} already in use in cluster; to import a copy, add --net \
+                     0:mac=generate"
+                );
+                return Err(Fault::new(FaultCode::ResourceNotUnique, text));
+            }
+            lines.push(format!(
+                " - INFO: Interface {index} gets a new MAC address, because {mac} is in use"
+            ));
+        }
+        let Some(IpChoice::Address(ip)) =
+            nic.ip.filter(|_| named.ip.is_none() && !given.nics.is_empty())
+        else {
+            continue;
+        };
+        let network =
+            state.networks.values().find(|network| Some(&network.name) == nic.own_network());
+        let used = network.and_then(|network| state.addresses.get(&network.uuid));
+        if used.is_some_and(|used| used.contains_key(&Address(ip))) {
+            nic.ip = Some(IpChoice::Pool);
+            lines.push(format!(
+                " - INFO: Interface {index} gets another address of its network, because {ip} \
+                 is in use"
+            ));
+        }
+    }
+    Ok(lines)
+}
+
+/// The complete opcode, the OS of the instance, and the rest.
+pub(super) fn fill(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<(InstanceCreate, String, Import), Fault> {
+    if op.mode == CreateMode::Restore && guest::find(state, &op.instance_name).is_ok() {
+        let text = format!(
+            "instance {} exists; use `gantry backup restore-disks`, or another name with --from",
+            op.instance_name
+        );
+        return Err(Fault::new(FaultCode::AlreadyExists, text));
+    }
+    let (source, found) = find(op, state, facts)?;
+    let mut filled = config::fill(op, found, guest::cluster(state)?)?;
+    super::check_values(&filled.op)?;
+    filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
+    let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);
+    if op.mode == CreateMode::Restore
+        && has_original
+        && op.start
+        && !op.live
+        && !filled.op.nics.is_empty()
+    {
+        filled.op.start = false;
+        filled.warnings.push(format!(
+            " - WARNING: The copy stays stopped, because its guest may use the addresses of \
+             {}; `gnt-instance startup {}` starts it",
+            filled.old_name, op.instance_name
+        ));
+    }
+    let import = Import {
+        source: source.clone(),
+        backup: backup_of(op, state)?,
+        is_live: op.live,
+        foreign: (op.mode == CreateMode::RemoteImport).then(|| op.source_handshake.clone()),
+        path: found.path.clone(),
+        stamp: found.stamp,
+        old_name: filled.old_name,
+        dumps: filled.dumps,
+        compression: compression(&op.compress, state)?,
+        outside: filled.op.nics.iter().filter(|_| takes_nics(op)).filter_map(outside).collect(),
+        warnings: filled.warnings,
+    };
+    Ok((filled.op, filled.os, import))
+}
+
+impl Import {
+    pub(super) fn hook_env(&self, env: HookEnv) -> HookEnv {
+        if self.foreign.is_some() {
+            return env.set("ADD_MODE", "remote-import");
+        }
+        let files = self.dumps.iter().flatten().map(|file| format!("'{}/{file}'", self.path));
+        // Ganeti passes a list as Python prints it.
+        let files = format!("[{}]", files.collect::<Vec<_>>().join(", "));
+        (env.set("ADD_MODE", "import").set("SRC_NODE", &self.source.name))
+            .set("SRC_PATH", &self.path)
+            .set("SRC_IMAGES", files)
+    }
+
+    /// All steps from `add` on, if the guest starts from its backup.
+    pub(super) fn live_steps(
+        &self,
+        (plan, add): (&Plan, &Step),
+        done: &[StepRecord],
+    ) -> Option<Vec<Step>> {
+        let (repository, name) = self.backup.as_ref().filter(|_| self.is_live)?;
+        let backup = (repository, name, BackupId(self.stamp));
+        Some(live::steps((plan, add.clone()), backup, &self.dumps, done))
+    }
+
+    pub(super) fn repository_lock(&self) -> Option<(LockName, LockMode)> {
+        self.backup.as_ref().map(|(it, _)| (LockName::repository(&it.name), LockMode::Shared))
+    }
+
+    fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
+        let ((repository, name), id) = (self.backup.as_ref()?, BackupId(self.stamp));
+        let (volumes, mut steps) = (plan.instance.volumes(plan.node.uuid), Vec::new());
+        for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
+            let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
+            let (Some(from), index) = (from, disk.index) else { continue };
+            let is_blank = plan.is_blank(disk, done);
+            let (instance, target) = (name.clone(), Box::new(volume.clone()));
+            let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
+            let words = [
+                format!("restore disk {index}"),
+                format!("Restoring disk {index} from backup {id}"),
+            ];
+            steps.extend(
+                Task::new((plan.node.uuid, disk.uuid.0), repository, action, words).steps(done),
+            );
+        }
+        let mut steps = Replicas::among(volumes, plan.node.uuid).written(steps);
+        if let Some(first) = steps.first_mut() {
+            first.keeps = Some(kept_locks(&plan.instance, false));
+        }
+        Some(steps)
+    }
+
+    /// As in Ganeti, a failure of the `rename` script is a warning.
+    pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        if let Some(steps) = self.restores(plan, done) {
+            return steps;
+        }
+        let (instance, node, keeper) = (plan.instance.uuid, plan.node.uuid, self.source.uuid);
+        let volumes = plan.instance.volumes(node);
+        let mut dumps = Vec::new();
+        for ((disk, volume), file) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
+            let (Some(file), script) = (file.clone(), plan.scripts.as_ref()) else { continue };
+            let call = InstanceDump {
+                disk: volume.clone(),
+                size: disk.size,
+                direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
+                script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
+                keeper,
+                keeper_address: self.source.address.clone(),
+                foreign: self.foreign.clone(),
+                file,
+                compression: self.compression,
+            };
+            let step = Step::new(format!("import disk {}", disk.index), Act::call(node, call));
+            let from = if self.foreign.is_some() { &self.path } else { self.source.name.as_str() };
+            dumps.push(step.says(format!("Importing disk/{} from {from}", disk.index)));
+        }
+        if let (Some(first), Some(_)) = (dumps.first_mut(), &self.foreign) {
+            first.keeps = Some(kept_locks(&plan.instance, false));
+            return Replicas::among(volumes, node).written(dumps);
+        }
+        if dumps.is_empty() {
+            return dumps;
+        }
+        let (path, stamp) = (self.path.clone(), self.stamp);
+        let offer = Act::call(keeper, NodeExport::Offer { path, stamp, instance, to: node });
+        let withdraw = Act::call(keeper, NodeExport::Withdraw { instance });
+        let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
+        let mut steps = vec![offer.keeps(kept_locks(&plan.instance, false))];
+        steps.extend(Replicas::among(volumes, node).written(dumps));
+        steps.push(Step::new("withdraw the export", withdraw).may_fail());
+        let scripts = plan.scripts.clone().map(|it| it.with("OLD_INSTANCE_NAME", &self.old_name));
+        steps.extend(scripts.iter().flat_map(|it| it.run(OsScript::Rename, Step::may_fail)));
+        steps
+    }
+}

@@ -1,0 +1,94 @@
+//! The end of a restore whose guest starts at once.
+//!
+//! Its disks are incomplete until the last step. So the instance does not settle when it is added:
+//! a failure or a cancel removes it, and nothing ever starts from such disks.
+
+use gantry_model::config::Disk;
+use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::names::InstanceName;
+use gantry_model::params::{HvParams, SecurityModel};
+use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
+use gantry_model::steps::{Act, Step, StepRecord};
+use uuid::Uuid;
+
+use super::{Plan, begin_first_run};
+use crate::repository::Task;
+use crate::steps::guest;
+use crate::wrong_input;
+
+/// The others are restored before the guest starts: no device has them.
+pub(super) fn is_lent(disk: &Disk) -> bool {
+    !disk.is_firmware()
+}
+
+/// QEMU must have the disks as files or devices of the node, to which the daemon writes too.
+pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
+    let is_in_userspace = |disk: &Disk| disk.location.is_userspace();
+    let problem = match &plan.spec.hvparams {
+        _ if !plan.instance.disks.iter().any(is_lent) => "no disks",
+        HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",
+        HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::User && !kvm.use_chroot => {
+            "security_model=user without use_chroot"
+        }
+        HvParams::Kvm(_) if plan.instance.disks.iter().any(is_in_userspace) => "access=userspace",
+        HvParams::Kvm(_) => return Ok(()),
+        _ => "other hypervisors than kvm",
+    };
+    Err(wrong_input(format!("live: a guest cannot start during its restore with {problem}")))
+}
+
+/// `add` adds the instance, and `dumps` has the disk of the backup for each of its disks.
+pub(super) fn steps(
+    (plan, add): (&Plan, Step),
+    (repository, name, id): (&Repository, &InstanceName, BackupId),
+    dumps: &[Option<String>],
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let (instance, node) = (&plan.instance, plan.node.uuid);
+    let lent = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_lent(disk));
+    let lent: Vec<_> = lent.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
+    let task = |(number, stage), words: [&str; 2]| {
+        let disks = lent.iter().map(|(from, it)| (from.clone(), instance.volume(it, node)));
+        let live = LiveRestore {
+            instance: instance.uuid,
+            hypervisor: instance.hypervisor(),
+            name: name.clone(),
+            id,
+            disks: disks.collect(),
+            stage,
+        };
+        let work = Uuid::from_u128(instance.uuid.0.as_u128() ^ number);
+        let action = BackupAction::Live(Box::new(live));
+        Task::new((node, work), repository, action, words.map(str::to_owned)).steps(done)
+    };
+    let remove = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
+    let mut steps = vec![
+        Step { settles: false, ..add.undone_by(remove) },
+        begin_first_run(plan),
+        guest::start_step(&plan.spec, &plan.node, true),
+    ];
+    let says = format!("* starting instance from backup {id}...");
+    steps.extend(task((1, LiveStage::Cover), ["connect the guest to its backup", &says]));
+    steps.push(guest::continue_step(&plan.spec, &plan.node));
+    for (index, (_, disk)) in lent.iter().enumerate() {
+        let is_blank = plan.is_blank(disk, done);
+        let name = format!("restore disk {}", disk.index);
+        let mut says = format!("Restoring disk {} from backup {id}", disk.index);
+        if index == 0 {
+            says.insert_str(
+                0,
+                " - WARNING: The guest is running. If this job fails or is canceled, the instance \
+                 is removed with all that it has written\n",
+            );
+        }
+        steps
+            .extend(task((4 + index as u128, LiveStage::Fill { index, is_blank }), [&name, &says]));
+    }
+    let words = ["merge the guest's writes", "Copying the guest's writes to its disks"];
+    steps.extend(task((2, LiveStage::Merge), words));
+    let ends = task((3, LiveStage::End), ["close the backup", "The guest is on its own disks"]);
+    steps.extend(ends.into_iter().map(|step| step.may_fail().settles()));
+    steps
+}

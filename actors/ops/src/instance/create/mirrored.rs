@@ -1,0 +1,164 @@
+//! The secondary replicas of the disks of a new instance: whether there are some, where, and how
+//! they are made.
+
+use std::sync::Arc;
+
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::{Disk, Instance, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceCreate;
+use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+
+use crate::need;
+use crate::steps::mirror;
+
+/// In Ganeti's words, with the prefix that its lines of this kind have.
+pub(super) const IGNORED: &str =
+    " - WARNING: Secondary node will be ignored on non-mirrored disk template";
+
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let lacks_one = op.disk_template.is_mirrored() && op.snode.is_none();
+    if lacks_one && op.pnode.is_some() {
+        let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    if op.snode.is_some() && op.pnode.is_none() {
+        let text = "a secondary node was given without a primary node: give both or neither";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    Ok(())
+}
+
+/// The secondary node, with a template that has one.
+pub(super) fn find_secondary<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+) -> Result<Option<&'a Arc<Node>>, Fault> {
+    let Some(name) = op.snode.as_ref().filter(|_| op.disk_template.is_mirrored()) else {
+        return Ok(None);
+    };
+    state.node_by_name(name).map(Some).ok_or_else(|| not_known("Node", name.as_str()))
+}
+
+/// In Ganeti's words.
+pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Fault> {
+    if node.uuid == primary {
+        let text = "The secondary node cannot be the primary node";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    mirror::check_usable(node)
+}
+
+/// Where the other replicas will be. That node must be there.
+pub(super) fn other_replica(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    primary: &Node,
+    facts: &Facts,
+) -> Result<Option<NodeUuid>, Fault> {
+    let Some(node) = find_secondary(op, state)? else { return Ok(None) };
+    check_secondary(node, primary.uuid)?;
+    need(facts, node, &Question::node())?;
+    super::disks::check_room(op, crate::steps::guest::cluster(state)?, node, facts)?;
+    Ok(Some(node.uuid))
+}
+
+pub(crate) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
+    let disk = instance.volume(disk, node);
+    let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
+    let create = Act::call(node, create);
+    Step::new(format!("create the replica of disk {}", disk.index), create)
+        .undone_by(Act::call(node, DiskRemove { disk }))
+}
+
+/// What there is to say once both replicas are the same.
+pub(super) fn in_sync(instance: &Instance) -> String {
+    format!(" - INFO: Instance {}'s disks are in sync", instance.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::config::{DiskTemplate, MirrorRole};
+
+    use super::*;
+    use crate::rig::{Rig, node_id, node_name};
+    use crate::samples::{create, create_mirrored};
+
+    // covers: C205 I1 O31
+    #[test]
+    fn both_replicas_are_made_and_the_same_before_the_instance_is_there() {
+        let mut rig = Rig::new();
+        assert_eq!(
+            rig.step_names(create_mirrored()),
+            [
+                "create disk 0",
+                "create the replica of disk 0",
+                "create disk 1",
+                "create the replica of disk 1",
+                "open disk 0",
+                "copy an image onto disk 0",
+                "close disk 0",
+                "wait until disk 0 is in sync",
+                "wait until disk 1 is in sync",
+                "add instance web1",
+                "begin the first run of the instance",
+                "start instance web1",
+            ]
+        );
+        rig.run(create_mirrored());
+        let instance = rig.instance();
+        assert_eq!((instance.primary, instance.secondary), (node_id(2), Some(node_id(3))));
+        let role = |node| rig.nodes.disks[&(node_id(node), instance.disks[0].uuid)];
+        let expected = (Some(MirrorRole::Primary), Some(MirrorRole::Secondary));
+        assert_eq!((role(2), role(3)), expected);
+    }
+
+    // covers: L40 L41 L42 O31
+    #[test]
+    fn both_nodes_are_locked() {
+        let locks = Rig::new().locks(create_mirrored()).concat();
+        for lock in ["node/node2", "node/node3", "node-res/node2", "node-res/node3"] {
+            assert!(locks.contains(&format!("{lock} Hold(Exclusive)")), "{locks:?}");
+        }
+    }
+
+    // covers: C205 I1
+    #[test]
+    fn a_secondary_node_must_be_there_and_fit() {
+        let refusal = |op: InstanceCreate, change: fn(&mut Node)| {
+            let mut rig = Rig::new();
+            rig.change_node(3, change);
+            rig.refusal(op)
+        };
+        let lacks = InstanceCreate { snode: None, ..create_mirrored() };
+        let fault = check_arguments(&lacks).expect_err("it needs one");
+        let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
+        assert_eq!((fault.code, fault.message.as_str()), (FaultCode::WrongInput, text));
+        let same = InstanceCreate { snode: Some(node_name(2)), ..create_mirrored() };
+        let text = "The secondary node cannot be the primary node".to_owned();
+        assert_eq!(refusal(same, |_| {}), (FaultCode::WrongInput, text));
+        let unfit = |change, text: &str| {
+            let expected = (FaultCode::WrongState, text.to_owned());
+            assert_eq!(refusal(create_mirrored(), change), expected);
+        };
+        unfit(|node| node.offline = true, "Can't use offline node: node3");
+        unfit(|node| node.drained = true, "Can't use drained node node3");
+        unfit(|node| node.vm_capable = false, "Can't use non-vm_capable node node3");
+    }
+
+    // covers: C205
+    #[test]
+    fn a_secondary_node_that_is_not_needed_is_ignored_and_that_is_said() {
+        let op = InstanceCreate { snode: Some(node_name(3)), ..create() };
+        let mut rig = Rig::new();
+        let plan = rig.check(&op.clone().into()).expect("not refused");
+        let first = crate::rig::all_steps(&op.clone().into(), &plan).remove(0);
+        assert!(first.says.expect("it says so").starts_with(IGNORED));
+        rig.run(op);
+        assert_eq!(rig.instance().secondary, None);
+        assert_eq!(rig.instance().disk_template, DiskTemplate::File);
+    }
+}

@@ -1,0 +1,86 @@
+//! Interfaces and the display port of a new instance.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
+use gantry_model::config::{Defaults, NICS_MAX, Nic};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::{InstanceCreate, NicRequest};
+use gantry_model::params::HvParams;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step};
+
+use crate::instance::checks::communication;
+use crate::instance::checks::nics::{Wiring, check_request, of_nic};
+use crate::steps::links::free_ports;
+
+/// What can be said of the request without any state.
+pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
+    if nics.len() > NICS_MAX {
+        let text = format!("{} interfaces, at most {NICS_MAX}", nics.len());
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    let mut numbered = nics.iter().enumerate();
+    numbered.try_for_each(|(idx, nic)| check_request(nic).map_err(|fault| of_nic(idx, fault)))
+}
+
+/// The interfaces to be.
+pub(super) fn new_nics(
+    op: &InstanceCreate,
+    defaults: Defaults<'_>,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<Vec<Nic>, Fault> {
+    let conflicts_check = op.conflicts_check;
+    let wiring = Wiring { state, facts, defaults, instance: None, conflicts_check };
+    let mut nics = Vec::new();
+    // An import may bring one.
+    let has_one = op.nics.iter().any(NicRequest::is_for_communication);
+    let talks = op.instance_communication && !has_one;
+    let talks = talks.then(|| communication::request(state, &op.instance_name)).transpose()?;
+    if talks.is_some() && op.nics.len() >= NICS_MAX {
+        let text = format!("at most {NICS_MAX} interfaces, including the one for communication");
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    for (idx, request) in op.nics.iter().chain(&talks).enumerate() {
+        nics.push(wiring.nic((idx, request), None, &nics).map_err(|fault| of_nic(idx, fault))?);
+    }
+    Ok(nics)
+}
+
+/// Sets its IP addresses aside, so that the networks need no lock while the disks are made.
+pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
+    let all = plan.instance.addresses().chain(plan.import.iter().flat_map(|it| it.outside.clone()));
+    let (addresses, instance): (Vec<_>, _) = (all.collect(), plan.instance.uuid);
+    addresses.first()?;
+    let reserve = ConfigDelta::AddressesReserve { instance, addresses: addresses.clone() };
+    let release = ConfigDelta::AddressesRelease { instance, addresses };
+    Some(Step::new("reserve IP addresses", Act::change(reserve)).undone_by(Act::change(release)))
+}
+
+/// The port for its display. As in Ganeti, every guest of kvm and xen-hvm gets one for life,
+/// also while it has no display; where all are taken, only one that needs it is refused.
+pub(super) fn network_port(
+    state: &ClusterState,
+    hvparams: &HvParams,
+    facts: &Facts,
+) -> Result<Option<u16>, Fault> {
+    let has_display = match hvparams {
+        HvParams::Kvm(params) => params.has_display(),
+        HvParams::XenHvm(params) => !params.vnc_bind_address.is_empty(),
+        _ => return Ok(None),
+    };
+    match free_ports(state, facts).next() {
+        None if has_display => {
+            let text = format!(
+                "no network port is free for a display: all from {PORT_FIRST} to {PORT_LAST} are \
+                 taken by instances"
+            );
+            Err(Fault::new(FaultCode::InsufficientResources, text))
+        }
+        port => Ok(port),
+    }
+}
+
+#[cfg(test)]
+mod tests;

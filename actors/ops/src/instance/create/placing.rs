@@ -1,0 +1,107 @@
+//! Where a new instance goes when no node is named (rows S36, S48, X155): the cluster looks for the
+//! place after which it is balanced best, and could still lose any node.
+//!
+//! All nodes are locked and asked what they have, and an allocator chooses among those that are
+//! fit. What it chooses is put into the opcode as if it had been named, and all is checked then as
+//! it always is.
+
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::os::usable;
+use gantry_model::config::{Cluster, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::InstanceCreate;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+
+use super::{content, disks};
+use crate::allocator::{Choice, Wanted, allocator, takers};
+use crate::steps::guest;
+use crate::{allocator, first_stage};
+
+/// The instance, then all nodes.
+pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {
+    match stage {
+        0 => {
+            let own = (LockName::instance(&op.instance_name), LockMode::Exclusive);
+            first_stage(super::import::repository_lock(op, state).into_iter().chain([own]))
+        }
+        _ => allocator::all_nodes(state),
+    }
+}
+
+/// What each of them is asked.
+fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
+    let rooms = disks::queries(op, cluster);
+    std::iter::once(FactQuery::Node).chain(rooms).chain(content::queries(op)).collect()
+}
+
+/// What there is to ask of all of them.
+pub(super) fn facts(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let queries = queries(op, cluster);
+    let of_node =
+        |node: &Arc<Node>| queries.iter().map(|query| (node.uuid, query.clone())).collect();
+    let mut all: Vec<(NodeUuid, FactQuery)> =
+        takers(state).into_iter().flat_map(|node| -> Vec<_> { of_node(node) }).collect();
+    all.extend(allocator::also_told(allocator(op.iallocator.as_ref(), cluster), state));
+    Ok(all)
+}
+
+/// The choice that is to be made, once all have answered.
+pub(super) fn choice<'a>(
+    op: &'a InstanceCreate,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<Choice<'a>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let fit = fit_nodes(op, cluster, state, facts)?;
+    let allocator = allocator(op.iallocator.as_ref(), cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::New(op), fit })
+}
+
+/// Names of the nodes that answered and have room, the image and the OS. Without any, the reasons.
+fn fit_nodes(
+    op: &InstanceCreate,
+    cluster: &Cluster,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<Vec<String>, Fault> {
+    let queries = queries(op, cluster);
+    let (mut fit, mut reasons) = (Vec::new(), Vec::new());
+    for node in allocator::eligible(op, state)? {
+        let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
+            Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
+            Some(Fact::OsDefinitions(all)) => {
+                usable(all, op.os_type.as_deref()?).err().map(|error| error.to_string())
+            }
+            Some(answer) => disks::lacks(op, cluster, query, answer),
+            None => Some("it was not asked".to_owned()),
+        });
+        match problem {
+            None => fit.push(node.name.to_string()),
+            Some(problem) => reasons.push(format!("{}: {problem}", node.name)),
+        }
+    }
+    if !fit.is_empty() {
+        return Ok(fit);
+    }
+    let reasons = match reasons.is_empty() {
+        true if takers(state).is_empty() => {
+            "all are offline, drained or cannot run instances".to_owned()
+        }
+        true => "no usable node is in the wanted group and connected to its networks".to_owned(),
+        false => reasons.join("; "),
+    };
+    let text = format!("no node can take instance {}: {reasons}", op.instance_name);
+    Err(Fault::new(FaultCode::InsufficientResources, text))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,26 @@
+//! The limits of a guest's memory and processors.
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::params::BackendOverrides;
+
+/// Most memory and processors of a guest: what QEMU's largest machine type takes.
+pub(super) const MEMORY_MAX: u32 = 16 * 1024 * 1024;
+pub(super) const VCPUS_MAX: u32 = 1_024;
+
+/// Refuses memory and processors that no guest can have.
+pub(crate) fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+    for memory in [beparams.maxmem, beparams.minmem].into_iter().flatten() {
+        if memory == 0 || memory > MEMORY_MAX {
+            return refuse(format!(
+                "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
+            ));
+        }
+    }
+    match beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
+        Some(vcpus) => refuse(format!(
+            "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
+        )),
+        None => Ok(()),
+    }
+}

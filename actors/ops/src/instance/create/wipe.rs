@@ -1,0 +1,120 @@
+//! Wiping the disks of a new instance (D59, P53): in parts, each a step of its own, so that a crash
+//! costs one part and a job that is asked where it is can say so.
+
+use gantry_model::config::{Disk, Instance, Node, Volume};
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::calls::DiskWipe;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
+
+use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
+
+/// A part is a tenth of its disk, as in Ganeti.
+const PARTS: u64 = 10;
+
+/// Largest part, as in Ganeti. Lower makes more entries in the log than there is news, higher makes
+/// a call that a crash repeats for minutes.
+const PART_MAX: MiB = MiB(1024);
+
+/// Up to this size a wipe is one step: attaching the disk for each part would take longer.
+const WHOLE_MAX: MiB = MiB(256);
+
+/// Most parts of one disk: with 16 disks the steps stay below the limit of an opcode. Larger disks
+/// have larger parts.
+const PARTS_MAX: u64 = 50;
+
+/// One step for each part of each disk.
+pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
+    let mut steps: Vec<Step> =
+        disks.flat_map(|disk| wipe_parts(&disk, MiB(0), node.uuid)).collect();
+    if let Some(first) = steps.first_mut() {
+        first.says = Some("* wiping instance disks...".into());
+    }
+    steps
+}
+
+/// Wipes what a copy into a new disk will not overwrite: the space by which its storage has rounded
+/// it up, and the rest of the source's last MiB. `instance` has the planned sizes.
+pub(crate) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+    let wipe = |disk: &Disk| {
+        let volume = instance.volume(&allocated_disk(disk, done), instance.primary);
+        wipe_parts(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
+    };
+    instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done)).flat_map(wipe).collect()
+}
+
+/// One step for each part of a disk from `start` on.
+pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
+    let wipe = |(offset, size)| {
+        let name = format!("wipe disk {} from offset {offset}", disk.index);
+        Step::new(name, Act::call(node, DiskWipe { disk: disk.clone(), offset, size }))
+    };
+    match MiB(disk.size.0.saturating_sub(start.0)) {
+        MiB(0) => Vec::new(),
+        size if size <= WHOLE_MAX => vec![wipe((start, size))],
+        _ => parts(start, disk.size).map(wipe).collect(),
+    }
+}
+
+/// Where each part begins and how large it is.
+pub(crate) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
+    let all = end.0.saturating_sub(start.0);
+    let part = (all / PARTS).clamp(1, PART_MAX.0).max(all.div_ceil(PARTS_MAX));
+    (0..all.div_ceil(part)).map(move |idx| {
+        let done = idx * part;
+        (MiB(start.0 + done), MiB(part.min(all - done)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use gantry_model::steps::STEPS_MAX;
+
+    use super::*;
+    use crate::rig::{Rig, all_steps};
+    use crate::samples::create;
+
+    // covers: D59
+    #[test]
+    fn the_parts_of_a_disk_are_all_of_it_and_not_too_many() {
+        for size in [1, 5, 10, 64, 1024, 1029, 10_240, 65_536, 64 * 1024 * 1024] {
+            let mut end = 0;
+            let mut n_parts = 0;
+            for (offset, part) in parts(MiB(0), MiB(size)) {
+                assert_eq!(offset.0, end, "{size}");
+                end += part.0;
+                n_parts += 1;
+            }
+            assert_eq!(end, size);
+            assert!(n_parts <= PARTS_MAX, "{size}: {n_parts}");
+        }
+        assert_eq!(parts(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
+        assert_eq!(parts(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
+        assert!(PARTS_MAX * 16 + 100 < u64::from(STEPS_MAX));
+    }
+
+    // covers: D59 P53
+    #[test]
+    fn disks_are_wiped_before_anything_is_written_to_them_where_the_cluster_says_so() {
+        let mut rig = Rig::new();
+        let plan = rig.check(&create().into()).expect("not refused");
+        let names = |plan: &_| -> Vec<String> {
+            all_steps(&create().into(), plan).into_iter().map(|step| step.name).collect()
+        };
+        assert!(!names(&plan).iter().any(|name| name.starts_with("wipe")));
+        let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+        cluster.settings.prealloc_wipe_disks = true;
+        let plan = rig.check(&create().into()).expect("not refused");
+        let names = names(&plan);
+        let at = |wanted: &str| names.iter().position(|name| name == wanted).expect(wanted);
+        assert!(at("create disk 1") < at("wipe disk 0 from offset 0 MiB"), "{names:?}");
+        assert!(
+            at("wipe disk 1 from offset 510 MiB") < at("copy an image onto disk 0"),
+            "{names:?}"
+        );
+        rig.run(create());
+        assert_eq!(rig.nodes.wiped.len(), 22, "eleven parts of each: what is left over is one");
+    }
+}

@@ -1,0 +1,207 @@
+//! OP_INSTANCE_ACTIVATE_DISKS (rows O44, C77, S113, I24).
+//!
+//! For a running instance it changes nothing but the replication, which it starts and reconnects.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{Instance, ReplicaTrouble};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
+use gantry_model::rpc::calls::{DiskActivate, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::mirror::Replicas;
+use crate::steps::replica_checks::Consent;
+use crate::steps::{guest, replica_checks};
+use crate::{LogicalUnit, wrong_state};
+
+const NOT_CONNECTED: &str = " - WARNING: The replicas are not connected. They try to connect now; \
+                             `activate-disks --wait-for-sync` shows whether they can";
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    instance: Instance,
+    primary: NodeName,
+    /// Unless it is offline.
+    secondary: Option<NodeUuid>,
+    /// The secondary replicas that miss what the guest writes.
+    behind: Option<Replicas>,
+    /// The disks whose primary replica is used although it has missed writes.
+    forced: Vec<u32>,
+    /// What these disks lose.
+    warnings: Vec<String>,
+}
+
+/// The steps that activate or deactivate all disks on one node.
+pub(crate) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
+    let verb = if active { "activate" } else { "deactivate" };
+    let part = if node == instance.primary { "" } else { "the replica of " };
+    let step = |disk: gantry_model::config::Volume| {
+        let name = format!("{verb} {part}disk {}", disk.index);
+        Step::new(name, Act::call(node, DiskActivate { disk, active }))
+    };
+    instance.volumes(node).into_iter().map(step).collect()
+}
+
+impl LogicalUnit for InstanceActivateDisks {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let own = Replicas::of(instance, guest::primary(state, instance)?.uuid);
+        let replicas = if self.ignore_consistency {
+            replica_checks::queries(state, instance)
+        } else {
+            own.queries().collect()
+        };
+        Ok(guest::elsewhere_queries(state, instance).chain(replicas).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let primary = guest::primary(state, instance)?.name.clone();
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
+        if self.wait_for_sync && secondary != instance.secondary {
+            return Err(wrong_state("wait_for_sync: the secondary node is offline"));
+        }
+        let own = Replicas::of(instance, instance.primary);
+        let behind = secondary.map(|node| Replicas::of(instance, node).left_behind(&own, facts));
+        let mut plan = Plan {
+            instance: Instance::clone(instance),
+            primary,
+            secondary,
+            behind,
+            forced: Vec::new(),
+            warnings: Vec::new(),
+        };
+        if self.ignore_consistency {
+            plan_force(state, facts, instance, &mut plan)?;
+        }
+        Ok(plan)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let instance = &plan.instance;
+        let other = plan.secondary.map(|node| Replicas::of(instance, node));
+        // First of all: if the primary node dies now, a failover must know what it would lose.
+        let marks = plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
+        let mut steps: Vec<Step> = marks.map(Step::may_fail).collect();
+        if let Some(first) = steps.first_mut().filter(|_| !self.wait_for_sync) {
+            first.says = Some(NOT_CONNECTED.to_owned());
+        }
+        steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
+        let connects = other.iter().flat_map(|other| other.change(&ReplicaChange::Connect));
+        steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
+        let [forced, _] = Replicas::of(instance, instance.primary).split(&plan.forced);
+        steps.extend(forced.force());
+        let record = forced.take_over_step(Handover::Forced);
+        steps.extend(record.map(|step| step.says(plan.warnings.join("\n")).settles()));
+        steps.extend(steps_on(instance, instance.primary, true));
+        if let Some(other) = other.filter(|_| self.wait_for_sync) {
+            steps.extend(other.await_copy(instance, done));
+            steps.extend(Replicas::of(instance, instance.primary).report());
+        }
+        steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let row = |record: &StepRecord| {
+            let index = record.call::<DiskActivate>()?.disk.index;
+            Some(ActivatedDisk {
+                node: plan.primary.to_string(),
+                disk: format!("disk/{index}"),
+                device: record.answer::<DiskActivate>().cloned(),
+            })
+        };
+        Ok(done.iter().filter_map(row).collect())
+    }
+}
+
+/// Chooses the stale primary replicas whose peers cannot bring them up to date.
+fn plan_force(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let node = guest::primary(state, instance)?;
+    for disk in &instance.disks {
+        if state.stale_replica(disk.uuid, node.uuid).is_none() {
+            continue;
+        }
+        let is_peer_gone = plan.secondary.is_none_or(|peer| {
+            let found = replica_checks::state_on(facts, instance, disk, peer);
+            found.is_some_and(|found| found.trouble == Some(ReplicaTrouble::StorageFailed))
+        });
+        if !is_peer_gone {
+            return Err(wrong_state(format!(
+                "ignore_consistency: the secondary node has the current data of disk {}; connect \
+                 it, or mark it offline if it is lost",
+                disk.index
+            )));
+        }
+        plan.warnings.extend(replica_checks::check_usable_alone(
+            state,
+            facts,
+            instance,
+            disk,
+            node,
+            Consent::Forced,
+        )?);
+        plan.forced.push(disk.index);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_engine::state::Reconnecting;
+    use gantry_model::config::ReplicaTrouble;
+    use gantry_model::units::Timestamp;
+
+    use super::*;
+    use crate::rig::{node_id, web1};
+    use crate::samples::disks::with_drbd;
+
+    // covers: O44 I24
+    #[test]
+    fn a_replica_is_marked_as_outdated_first_and_only_if_its_peer_writes_alone() {
+        let mut rig = with_drbd();
+        let op = InstanceActivateDisks {
+            instance_name: web1(),
+            wait_for_sync: false,
+            ignore_consistency: false,
+        };
+        assert!(rig.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
+        rig.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
+        assert_eq!(
+            rig.step_names(op.clone())[0],
+            "mark as outdated the secondary replica of disk 0"
+        );
+        rig.in_sync = false;
+        assert!(rig.step_names(op).iter().all(|step| !step.contains("outdated")));
+    }
+
+    // covers: S176
+    #[test]
+    fn the_watcher_reconnects_at_once_and_then_more_and_more_rarely() {
+        let (rig, mut watcher) = (with_drbd(), Reconnecting::default());
+        let cut_off = [rig.instance().uuid].into();
+        let submits = |minute: &u64| {
+            !watcher.step(&rig.state, &cut_off, Timestamp(minute * 61_000_000)).is_empty()
+        };
+        assert_eq!((0..10).filter(submits).collect::<Vec<_>>(), [0, 1, 3, 7]);
+    }
+}

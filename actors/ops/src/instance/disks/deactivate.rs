@@ -1,0 +1,41 @@
+//! OP_INSTANCE_DEACTIVATE_DISKS (rows O45, C78, S115, I24).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceDeactivateDisks;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+
+use super::activate::steps_on;
+use crate::LogicalUnit;
+use crate::steps::guest;
+
+impl LogicalUnit for InstanceDeactivateDisks {
+    type Plan = Vec<Step>;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if !self.force {
+            guest::check_stopped(state, facts, instance, "deactivate its disks")?;
+        }
+        // The primary node first: while it cannot give a disk up, the replication must go on.
+        let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
+        let nodes = [instance.primary].into_iter().chain(secondary);
+        Ok(nodes.flat_map(|node| steps_on(instance, node, false)).collect())
+    }
+
+    fn steps(&self, plan: &Vec<Step>, _done: &[StepRecord]) -> Vec<Step> {
+        plan.clone()
+    }
+}

@@ -1,0 +1,271 @@
+//! OP_INSTANCE_GROW_DISK (rows O49, C80, I21).
+//!
+//! The new size is recorded first, so the configuration never says less than what is on disk. If
+//! the first replica cannot grow, the record is rolled back. Once one may have grown, the record
+//! stays, marked as unfinished. The same command or the next start (`growth`) finishes the job.
+//!
+//! Where the cluster wipes new disks, what is added is wiped too before the guest sees it, unless
+//! the storage says that it reads as zeros.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{DISKS_MAX, Defaults, Disk, Growth, Instance};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::InstanceGrowDisk;
+use gantry_model::rpc::calls::{DiskGrow, InstanceResizeDisk};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+use crate::instance::checks::policy::check_change;
+use crate::instance::create::{DISK_SIZE_MAX, wipe_parts};
+use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
+use crate::steps::mirror::Replicas;
+use crate::steps::{growth, guest};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    /// The disk with its new size, and the growth to it unless there is nothing to add.
+    disk: Disk,
+    /// The disk on record.
+    recorded: Disk,
+    /// Which nodes have a part of it, the primary one first.
+    nodes: Vec<(NodeUuid, NodeName)>,
+    /// Where the space begins that no guest has used.
+    present: MiB,
+    /// Whether the cluster wipes new disks.
+    wipes: bool,
+    /// Whether there is a guest to tell.
+    runs: bool,
+    /// What the instance policy has against it, if that is ignored.
+    warning: Option<String>,
+}
+
+/// The part of the disk on one node.
+struct Part<'a> {
+    node: &'a NodeName,
+    size: MiB,
+    free: MiB,
+}
+
+impl LogicalUnit for InstanceGrowDisk {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text| Err(Fault::new(FaultCode::WrongInput, text));
+        if self.disk >= DISKS_MAX {
+            return refuse(format!("disk {} must be 0 to {}", self.disk, DISKS_MAX - 1));
+        }
+        if self.amount.0 == 0 || self.amount > DISK_SIZE_MAX {
+            return refuse(format!("amount {} must be 1 to {DISK_SIZE_MAX}", self.amount));
+        }
+        Ok(())
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_then_node_locks(stage, state, &self.instance_name, true)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let template = guest::find(state, &self.instance_name)?.disk_template;
+        if !template.is_allocated() {
+            return Err(crate::wrong_input(format!("disks of template {template} cannot grow")));
+        }
+        let instance = guest::find(state, &self.instance_name)?;
+        let disk = find_disk(self, instance)?;
+        let primary = guest::primary(state, instance)?.uuid;
+        // A replica on a node that is offline would stay behind.
+        guest::secondary(state, instance)?;
+        let parts = instance
+            .nodes()
+            .map(|node| (node, Question::disk_room(instance.volume(disk, node)).into()));
+        Ok(parts.chain([(primary, guest::guest_query(instance))]).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let disk = find_disk(self, instance)?;
+        if let Some(kind) = disk.firmware() {
+            let text = format!("disk {} has {}, whose size is fixed", disk.index, kind.content());
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
+        let primary = guest::primary(state, instance)?;
+        let secondary = guest::secondary(state, instance)?;
+        let mut parts = Vec::new();
+        for node in [primary].into_iter().chain(secondary) {
+            let room = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
+            let Some(size) = room.rounded_up() else {
+                let text = format!(
+                    "disk {} does not exist: there is no {} on node {}",
+                    disk.index, disk.location, node.name
+                );
+                return Err(Fault::new(FaultCode::WrongState, text));
+            };
+            parts.push(Part { node: &node.name, size, free: room.free });
+        }
+        let size = new_size(self, disk, &parts)?;
+        check_room(disk, size, &parts)?;
+        let cluster = guest::cluster(state)?;
+        let warning =
+            check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
+        let present = parts.first().map_or(disk.size, |part| part.size);
+        let present = growth::unused_from(instance, disk).unwrap_or(present);
+        let begun = Growth {
+            from: present.min(disk.size),
+            unused_from: present,
+            epoch: instance.last_epoch(),
+        };
+        let growth = disk.growth.or((size > disk.size).then_some(begun));
+        let nodes = [primary].into_iter().chain(secondary);
+        Ok(Plan {
+            instance: instance.as_ref().clone(),
+            disk: Disk { size, growth, ..disk.clone() },
+            recorded: disk.clone(),
+            nodes: nodes.map(|node| (node.uuid, node.name.clone())).collect(),
+            present,
+            wipes: cluster.settings.prealloc_wipe_disks,
+            runs: guest::running(facts, instance, primary)?.is_some(),
+            warning,
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("disk-grow", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states
+            .instance(&self.instance_name)
+            .set("DISK", self.disk)
+            .set("AMOUNT", self.amount.0)
+            .flag("ABSOLUTE", self.absolute)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { disk, instance, .. } = plan;
+        let mut steps: Vec<Step> = record(plan).into_iter().collect();
+        // The primary replica comes last, because it tells the replication the new size.
+        steps.extend(plan.nodes.iter().rev().map(|(node, name)| {
+            let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
+            Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
+        }));
+        let disk = &allocated_disk(disk, done);
+        let on_primary = growth::grown(instance, disk, instance.primary);
+        if plan.wipes && !reads_as_zeros(disk, done) {
+            steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
+        }
+        steps.extend(disk.growth.map(|_| growth::finished(disk)));
+        // From here on the disk has grown. A failure is a warning: the same command, given again
+        // after a failed job, would add the amount once more.
+        // This step also tells the node that a start without the master is safe again.
+        if plan.runs || !disk.template().is_files() {
+            let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
+            let name = format!("notify the guest of the new size of disk {}", disk.index);
+            steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());
+        }
+        if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
+            let replica = growth::grown(instance, disk, secondary);
+            let sync = Replicas::among(vec![replica], secondary).await_sync();
+            steps.extend(sync.into_iter().map(|step| step.may_fail().keeps(kept_locks(instance))));
+        }
+        if let Some(first) = steps.first_mut() {
+            first.says = Some(beginning(plan));
+        }
+        steps
+    }
+}
+
+fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Disk, Fault> {
+    instance.disks.iter().find(|disk| disk.index == op.disk).ok_or_else(|| {
+        let (name, n_disks) = (&instance.name, instance.disks.len());
+        let text = format!("instance {name} has no disk {}; number of disks: {n_disks}", op.disk);
+        Fault::new(FaultCode::WrongInput, text)
+    })
+}
+
+/// If an earlier growth has not finished, an amount counts from the size before it, so the same
+/// command means the same size again. No part shrinks, and neither does the size on record.
+fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<MiB, Fault> {
+    let sizes = || parts.iter().map(|part| part.size);
+    let smallest =
+        disk.growth.map(|growth| growth.unused_from).or(sizes().min()).unwrap_or(disk.size);
+    let largest = sizes().max().unwrap_or(disk.size).max(disk.size);
+    if op.absolute && op.amount < largest {
+        let text = format!("disk {} is {largest} and cannot shrink to {}", disk.index, op.amount);
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    let wanted = if op.absolute { op.amount } else { MiB(smallest.0.saturating_add(op.amount.0)) };
+    if wanted > DISK_SIZE_MAX {
+        let text = format!("disk {} would be {wanted}; the maximum is {DISK_SIZE_MAX}", disk.index);
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    Ok(wanted.max(largest))
+}
+
+fn check_room(disk: &Disk, size: MiB, parts: &[Part<'_>]) -> Result<(), Fault> {
+    for Part { node, size: present, free } in parts {
+        let needed = MiB(size.0.saturating_sub(present.0));
+        if needed > *free {
+            let text = format!(
+                "not enough free space on node {node} for disk {}: needed {needed}, free {free}",
+                disk.index
+            );
+            return Err(Fault::new(FaultCode::InsufficientResources, text));
+        }
+    }
+    Ok(())
+}
+
+fn check_policy(
+    op: &InstanceGrowDisk,
+    defaults: Defaults<'_>,
+    instance: &Instance,
+    size: MiB,
+) -> Result<Option<String>, Fault> {
+    let mut grown = instance.clone();
+    grown.disks.iter_mut().filter(|disk| disk.index == op.disk).for_each(|disk| disk.size = size);
+    check_change(defaults, (instance, &grown), op.ignore_ipolicy)
+}
+
+/// Records the new size, unless an earlier growth has.
+fn record(plan: &Plan) -> Option<Step> {
+    let Plan { instance, disk, recorded, .. } = plan;
+    let size =
+        |of: &Disk| InstanceChange::DiskSize { disk: of.uuid, size: of.size, growth: of.growth };
+    let (uuid, expected) = (instance.uuid, None);
+    let undo = ConfigDelta::InstanceChange { instance: uuid, expected, change: size(recorded) };
+    (disk != recorded).then(|| {
+        let act = guest::change(uuid, instance.serial, size(disk));
+        let name = format!("record the new size of disk {}", disk.index);
+        Step::new(name, act).undone_by(Act::change(undo))
+    })
+}
+
+/// Row L47: while replicas are synchronized, the nodes are free for others.
+fn kept_locks(instance: &Instance) -> Vec<(LockName, LockMode)> {
+    let mut kept = vec![
+        (LockName::bgl(), LockMode::Shared),
+        (LockName::instance(&instance.name), LockMode::Exclusive),
+    ];
+    kept.extend(instance.nodes().map(|node| (LockName::node_res(node), LockMode::Exclusive)));
+    kept
+}
+
+fn beginning(plan: &Plan) -> String {
+    let Plan { instance, disk, warning, .. } = plan;
+    let grows =
+        format!("growing disk {} of instance {} to {}", disk.index, instance.name, disk.size);
+    warning.iter().cloned().chain([grows]).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,336 @@
+//! OP_INSTANCE_RECREATE_DISKS (rows O46, O118, C79, S107, S108, X129).
+//!
+//! It never discards data: each disk must be missing on all its nodes, except on those that are
+//! marked offline and are left now.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Lookup;
+use gantry_model::config::replicas::ReplicaUpdate;
+use gantry_model::config::{AdminState, Disk, Instance, Node};
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
+use gantry_model::rpc::facts::{DiskRoom, FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::allocator::{Choice, Wanted, check_iallocator, takers};
+use crate::instance::create::{
+    check_disk, check_disk_size, create_disk, create_replica, wipe_disks,
+};
+use crate::steps::disk_sizes::{allocated, reads_as_zeros};
+use crate::steps::links::Space;
+use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::{firmware, guest, links};
+use crate::{
+    Hook, HookEnv, HookStates, LogicalUnit, allocator, first_stage, last_stage, need, node,
+    wrong_input, wrong_state,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    primary: Node,
+    /// If the primary node changes: the next epoch, and whether the old node is known to be idle.
+    leaves: Option<(RunEpoch, bool)>,
+    wipes: bool,
+    /// For the job's log, if an allocator has chosen the nodes.
+    chosen: Option<String>,
+    /// The nodes that it leaves, and whether each is offline.
+    left: Vec<(NodeUuid, NodeName, bool)>,
+}
+
+fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+    let is_named = |disk: &&Disk| op.disks.iter().any(|it| it.parts().0 == disk.index);
+    of.disks.iter().filter(move |disk| op.disks.is_empty() || is_named(disk))
+}
+
+/// The instance as it is, and with its new nodes, sizes and modes.
+fn outline<'a>(
+    op: &InstanceRecreateDisks,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, Instance), Fault> {
+    let old = guest::find(state, &op.instance_name)?.as_ref();
+    let (mut new, template) = (old.clone(), old.disk_template);
+    if old.disks.is_empty() || !template.is_allocated() {
+        return Err(wrong_input(format!("disks of template {template} cannot be created")));
+    }
+    for (index, values) in op.disks.iter().map(RecreatedDisk::parts) {
+        let Some(disk) = new.disks.get_mut(index as usize) else {
+            return Err(wrong_input(format!("disks: instance {} has no disk {index}", old.name)));
+        };
+        (disk.size, disk.mode) =
+            (values.size.unwrap_or(disk.size), values.mode.unwrap_or(disk.mode));
+        disk.location = disk.location.clone().with(None, values.spindles);
+        check_disk_size(index as usize, disk.size)?;
+        if values.spindles.is_some() {
+            let request = DiskRequest {
+                size: disk.size,
+                spindles: values.spindles,
+                ..DiskRequest::default()
+            };
+            check_disk(template, index as usize, &request)?;
+        }
+    }
+    if !op.disks.is_empty() {
+        firmware::check(&new, &guest::cluster(state)?.hvparams_of(&new))?;
+    }
+    let nodes =
+        op.nodes.iter().map(|name| node::find(state, name)).collect::<Result<Vec<_>, _>>()?;
+    let Some(primary) = nodes.first() else {
+        if op.iallocator.is_some() {
+            return Ok((old, new));
+        }
+        return guest::primary(state, old).and(guest::secondary(state, old)).map(|_| (old, new));
+    };
+    nodes.iter().try_for_each(|node| check_usable(node))?;
+    (new.primary, new.secondary) = (primary.uuid, nodes.get(1).map(|node| node.uuid));
+    if nodes.len() != old.nodes().count() || new.secondary == Some(new.primary) {
+        let wanted = if template.is_mirrored() { "two different nodes" } else { "one node" };
+        return Err(wrong_input(format!("nodes: template {template} needs {wanted}")));
+    }
+    if chosen(op, old).count() < old.disks.len() {
+        return Err(wrong_input("nodes: can only change if all disks are created again"));
+    }
+    Ok((old, new))
+}
+
+/// Of a replica only the volume with the data counts: it is worth saving without its metadata.
+fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
+    let volume = instance.volume(disk, node);
+    let data = volume.data_volume().filter(|_| disk.template().features().network_replication);
+    Question::disk_room(data.unwrap_or(volume))
+}
+
+/// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
+fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
+    let all: std::collections::BTreeSet<NodeUuid> =
+        old.nodes().chain(new.iter().copied()).collect();
+    all.iter()
+        .filter_map(|it| state.nodes.get(it))
+        .map(AsRef::as_ref)
+        .filter(|it| !it.offline)
+        .collect()
+}
+
+/// An allocator places the instance as if it were new, in its own group.
+fn with_choice<T>(
+    op: &InstanceRecreateDisks,
+    (state, facts): (&ClusterState, &Facts),
+    work: impl FnOnce(Choice<'_>) -> T,
+) -> Result<T, Fault> {
+    let ((old, new), cluster) = (outline(op, state)?, guest::cluster(state)?);
+    let request = |disk: &Disk| DiskRequest {
+        size: disk.size,
+        spindles: disk.location.spindles(),
+        name: disk.name.clone(),
+        ..DiskRequest::default()
+    };
+    let wanted = InstanceCreate {
+        disks: new.disks.iter().map(request).collect(),
+        beparams: old.beparams.clone(),
+        tags: old.tags.clone(),
+        ..InstanceCreate::new(old.name.clone(), old.disk_template)
+    };
+    let (space, group) = (Space::of(&new.disks), state.group_of(old.primary));
+    let fit = takers(state)
+        .into_iter()
+        .filter(|it| Some(it.group) == group && space.check(facts, it).is_ok());
+    let fit: Vec<_> = fit.map(|node| node.name.to_string()).collect();
+    if fit.is_empty() {
+        return Err(wrong_state(format!("no node in the group of {} has room for it", old.name)));
+    }
+    let mut without = state.clone();
+    without.instances.remove(&old.uuid);
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    Ok(work(Choice {
+        allocator,
+        state: &without,
+        cluster,
+        facts,
+        wanted: Wanted::New(&wanted),
+        fit,
+    }))
+}
+
+/// The nodes that may get the disks.
+fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) -> Vec<NodeUuid> {
+    match op.iallocator {
+        Some(_) => takers(state).iter().map(|node| node.uuid).collect(),
+        None => new.nodes().collect(),
+    }
+}
+
+impl LogicalUnit for InstanceRecreateDisks {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_iallocator(self.iallocator.as_ref(), &[&self.nodes.first().cloned()])
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let ask = |choice: Choice<'_>| {
+            allocator::question(self.iallocator.as_ref(), state, || Ok(choice))
+        };
+        let asked = self.iallocator.as_ref().map(|_| with_choice(self, (state, facts), ask));
+        asked.and_then(Result::ok).unwrap_or_default()
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let (old, new) = outline(self, state)?;
+        Ok(match stage {
+            0 => first_stage([(LockName::instance(&old.name), LockMode::Exclusive)]),
+            _ if self.iallocator.is_some() => allocator::all_nodes(state),
+            _ => last_stage(guest::node_locks(old.nodes().chain(new.nodes()))),
+        })
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (old, new) = outline(self, state)?;
+        if self.nodes.is_empty() && self.iallocator.is_none() {
+            guest::primary(state, old).map_err(|fault| Fault {
+                message: format!("{}; choose other nodes with -n or -I", fault.message),
+                ..fault
+            })?;
+        }
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
+        let candidates = candidates(self, state, &new);
+        if self.iallocator.is_some() {
+            queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
+        }
+        for node in places(state, old, &candidates).into_iter().map(|node| node.uuid) {
+            let question = |disk| (node, size_of_data(old, disk, node).into());
+            queries.extend(chosen(self, old).map(question));
+            queries.extend((node == old.primary).then(|| (node, guest::guest_query(old))));
+        }
+        let space = Space::of(chosen(self, &new));
+        queries.extend(candidates.into_iter().flat_map(|node| space.queries(node)));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        if self.iallocator.is_some() {
+            let (nodes, says) = with_choice(self, (state, facts), |choice| {
+                choice
+                    .choose()
+                    .map(|nodes| (nodes.clone(), choice.says(&self.instance_name, &nodes)))
+            })??;
+            let plan = Self { nodes, iallocator: None, ..self.clone() }.check(state, facts)?;
+            return Ok(Plan { chosen: Some(says), ..plan });
+        }
+        let (old, mut new) = outline(self, state)?;
+        crate::steps::exclusive::check(state, new.nodes(), chosen(self, &new))?;
+        crate::instance::snapshots::check_none(old, chosen(self, old))?;
+        let is_gone = guest::primary_even_if_offline(state, old)?.offline;
+        if !is_gone || old.admin_state == AdminState::Up {
+            guest::check_stopped(state, facts, old, "create its disks again")?;
+        }
+        guest::not_elsewhere(state, facts, old, None)?;
+        for node in places(state, old, &Vec::from_iter(new.nodes())) {
+            for disk in chosen(self, old) {
+                let room = need(facts, node, &size_of_data(old, disk, node.uuid))?;
+                if room.size.is_some() {
+                    return Err(wrong_state(format!(
+                        "disk {} still exists on node {} ({}); only lost disks are created again",
+                        disk.index, node.name, disk.location
+                    )));
+                }
+            }
+        }
+        let space = Space::of(chosen(self, &new));
+        new.nodes()
+            .filter_map(|it| state.nodes.get(&it))
+            .try_for_each(|it| space.check(facts, it))?;
+        let indexes: Vec<u32> = chosen(self, old).map(|disk| disk.index).collect();
+        for disk in new.disks.iter_mut().filter(|disk| indexes.contains(&disk.index)) {
+            disk.growth = None;
+            // A provider cannot prove that a volume is gone, and a rollback removes the new one.
+            if disk.template().features().lookup == Lookup::Attach {
+                let name = DiskUuid(guest::derived(facts, "disk", disk.index));
+                disk.location = disk.location.named_after(name, disk.index);
+            }
+            // A new port and secret lock out a replica on a node that returns.
+            disk.location.link_mut().into_iter().for_each(|link| link.port = 0);
+        }
+        links::wire(state, facts, &mut new)?;
+        let primary = Node::clone(guest::primary(state, &new)?);
+        let leaves = (new.primary != old.primary).then(|| (state.next_epoch(old), !is_gone));
+        let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
+        let left = old.nodes().filter(|node| new.nodes().all(|it| it != *node));
+        let left = left.filter(|_| !old.disk_template.is_everywhere());
+        let left = left.filter_map(|node| state.nodes.get(&node));
+        let left = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
+        Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None, left })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-recreate-disks", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, primary, .. } = plan;
+        let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
+        for disk in chosen(self, new) {
+            let says = plan.chosen.clone().filter(|_| disk.index == 0);
+            steps.push(create_disk(new, primary, disk).says_if(says));
+            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+        }
+        let new = &allocated(new, done);
+        let dirty = chosen(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
+        let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
+        let wipes = wipe_disks(dirty.iter().cloned(), primary);
+        steps.extend(Replicas::among(dirty, primary.uuid).written(wipes));
+        let (primary, secondary) = (new.primary, new.secondary);
+        let moved = plan.leaves.map(|(epoch, stopped)| InstanceChange::Move {
+            primary,
+            secondary,
+            epoch,
+            stopped,
+        });
+        let changes =
+            moved.into_iter().chain([InstanceChange::Hardware(Box::new(Hardware::of(new)))]);
+        let delta = |(change, expected)| ConfigDelta::InstanceChange {
+            instance: old.uuid,
+            expected,
+            change,
+        };
+        let mut deltas: Vec<_> = changes.zip([Some(old.serial), None]).map(delta).collect();
+        let fresh = Replicas::among(
+            chosen(self, new).map(|disk| new.volume(disk, primary)).collect(),
+            primary,
+        );
+        deltas.extend(fresh.record(&ReplicaUpdate::Resolve { keep: primary }));
+        let offline = plan.left.iter().filter(|(.., is_offline)| *is_offline);
+        let warnings = offline.map(|(_, name, _)| {
+            format!(
+                " - WARNING: Node {name} is offline and keeps the old disks; if it returns, \
+                 `gnt-node volumes {name}` lists them without an instance"
+            )
+        });
+        let warnings = warnings.reduce(|one, other| format!("{one}\n{other}"));
+        steps.push(
+            Step::new("record the new disks", Act::Config(deltas)).says_if(warnings).settles(),
+        );
+        let fresh: Vec<_> = chosen(self, new).map(|disk| disk.uuid).collect();
+        steps.extend(crate::steps::disk_damage::clear(new, &fresh));
+        // DRBD's metadata may have survived the data.
+        for (node, ..) in plan.left.iter().filter(|it| old.secondary.is_some() && !it.2) {
+            let remains = old.volumes(*node).into_iter();
+            steps.extend(remains.map(|disk| discard("the remains of disk", *node, disk)));
+        }
+        steps.extend(
+            secondary.iter().flat_map(|node| Replicas::of(new, *node).await_copy(new, done)),
+        );
+        steps
+    }
+}

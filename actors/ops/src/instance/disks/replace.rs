@@ -1,0 +1,471 @@
+//! OP_INSTANCE_REPLACE_DISKS (rows O39, C72, I23, D89 to D92, X130).
+//!
+//! Nothing is discarded before the other side has proved that its data are current, and unless
+//! `early_release` is set, the old storage stays until the copy is complete. The guest runs on.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Instance, Node};
+use gantry_model::deltas::{Hardware, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
+use gantry_model::rpc::calls::{DiskAwaitSync, ReplicaChange};
+use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::allocator::{Choice, Wanted, check_iallocator, takers};
+use crate::instance::checks::policy::check_new_group;
+use crate::instance::create::create_replica;
+use crate::steps::links::Space;
+use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::relocation::Script;
+use crate::steps::replica_checks::{
+    check_expendable, check_no_old_copy, is_split, old_copy_queries,
+};
+use crate::steps::{guest, links};
+use crate::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, first_stage, last_stage, need,
+    node, wrong_input, wrong_state,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was, with the sizes that its disks really have.
+    instance: Instance,
+    work: Work,
+    /// For the job's log, said first.
+    lines: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Work {
+    Nothing,
+    /// These replicas get new storage on their node.
+    Renew {
+        node: NodeUuid,
+        disks: Vec<u32>,
+        /// Those that do not work, so that the other side cannot be compared with them.
+        failed: Vec<u32>,
+        mark: Uuid,
+    },
+    /// The secondary replicas move.
+    Move {
+        /// The instance afterwards.
+        new: Box<Instance>,
+        /// The same for the configuration, which keeps the sizes that disks are growing to.
+        record: Box<Hardware>,
+        /// Whether the old node can remove its replicas, and they have no writes of their own.
+        removes_old: bool,
+    },
+}
+
+fn chooses(op: &InstanceReplaceDisks) -> bool {
+    op.mode == ReplaceMode::NewSecondary && op.remote_node.is_none()
+}
+
+/// The instance and its secondary node.
+fn find<'a>(
+    op: &InstanceReplaceDisks,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, &'a Node), Fault> {
+    let instance = guest::find(state, &op.instance_name)?;
+    match instance.secondary.and_then(|node| state.nodes.get(&node)) {
+        Some(secondary) => Ok((instance, secondary)),
+        None => Err(wrong_input(format!(
+            "instance {} has disk template {}; only mirrored disks can be replaced",
+            instance.name, instance.disk_template
+        ))),
+    }
+}
+
+/// Asks for the real size of a disk whose growth was interrupted.
+fn size_questions<'a>(
+    instance: &'a Instance,
+    disk: &'a Disk,
+) -> impl Iterator<Item = (NodeUuid, Question<DiskRoom>)> {
+    let nodes = instance.nodes().filter(|_| disk.growth.is_some());
+    nodes.map(|node| (node, Question::disk_room(crate::steps::growth::grown(instance, disk, node))))
+}
+
+/// Only two replicas can finish a growth, so a new one gets the size that the disk has until then.
+fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
+    let mut real = instance.clone();
+    for (disk, planned) in real.disks.iter_mut().zip(&instance.disks) {
+        let sizes =
+            size_questions(instance, planned).filter_map(|(at, it)| facts.answer(at, &it)?.size);
+        disk.size = sizes.fold(planned.size, Ord::min);
+    }
+    real
+}
+
+/// The nodes that may get new storage.
+fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
+    let (instance, secondary) = find(op, state)?;
+    let primary = guest::primary(state, instance).map_err(|fault| Fault {
+        message: format!("{}; fail the instance over first", fault.message),
+        ..fault
+    })?;
+    Ok(match (op.mode, &op.remote_node) {
+        (ReplaceMode::NewSecondary, Some(name)) => vec![node::find(state, name)?],
+        (ReplaceMode::NewSecondary, None) => {
+            let fits = |node: &&Node| {
+                node.group == primary.group && instance.nodes().all(|own| own != node.uuid)
+            };
+            takers(state).into_iter().map(AsRef::as_ref).filter(fits).collect()
+        }
+        _ => guest::secondary(state, instance).map(|_| vec![primary, secondary])?,
+    })
+}
+
+fn choice<'a>(
+    op: &'a InstanceReplaceDisks,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<Choice<'a>, Fault> {
+    let (cluster, (instance, _)) = (guest::cluster(state)?, find(op, state)?);
+    let (space, mut nodes) = (Space::of(&instance.disks), targets(op, state)?);
+    nodes.retain(|it| facts.answer(it.uuid, &Question::node()).is_some());
+    nodes.retain(|node| space.check(facts, node).is_ok());
+    nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
+    if nodes.is_empty() {
+        let text = "no other node of the group is usable and has room for the disks";
+        return Err(Fault::new(FaultCode::InsufficientResources, text));
+    }
+    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
+}
+
+impl LogicalUnit for InstanceReplaceDisks {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let names_new = self.remote_node.is_some() || self.iallocator.is_some();
+        if names_new && self.mode != ReplaceMode::NewSecondary {
+            let text = "remote_node and iallocator can only be given for a new secondary node";
+            return Err(wrong_input(text));
+        }
+        if !self.disks.is_empty()
+            && matches!(self.mode, ReplaceMode::NewSecondary | ReplaceMode::Auto)
+        {
+            return Err(wrong_input(
+                "disks: can only be chosen with --on-primary or --on-secondary",
+            ));
+        }
+        check_iallocator(self.iallocator.as_ref(), &[&self.remote_node])
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if stage == 0 {
+            return Ok(first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]));
+        }
+        let targets = targets(self, state)?.into_iter().map(|node| node.uuid);
+        Ok(last_stage(guest::node_locks(instance.nodes().chain(targets))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (instance, secondary) = find(self, state)?;
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        for node in instance.nodes().filter(|node| *node != secondary.uuid || !secondary.offline) {
+            queries.extend(Replicas::of(instance, node).queries());
+        }
+        let sizes = instance.disks.iter().flat_map(|disk| size_questions(instance, disk));
+        let sizes = sizes.filter(|(node, _)| *node != secondary.uuid || !secondary.offline);
+        queries.extend(sizes.map(|(node, question)| (node, question.into())));
+        let space = Space::of(&instance.disks);
+        let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
+        for node in usable {
+            queries.extend(space.queries(node.uuid));
+            queries.extend(old_copy_queries(state, instance, node.uuid));
+        }
+        if chooses(self) {
+            queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
+        }
+        Ok(queries)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if !chooses(self) {
+            return Vec::new();
+        }
+        allocator::question(self.iallocator.as_ref(), state, || choice(self, state, facts))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (instance, _) = find(self, state)?;
+
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let mut lines = Vec::new();
+        let work = match self.mode {
+            ReplaceMode::NewSecondary => new_secondary(self, (state, facts), &mut lines)?,
+            _ => renewal(self, (state, facts), &mut lines)?,
+        };
+        Ok(Plan { instance: with_real_sizes(instance, facts), work, lines })
+    }
+
+    fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
+        let new: Vec<NodeUuid> = match plan.map(|plan| &plan.work) {
+            Some(Work::Move { new, .. }) => Vec::from_iter(new.secondary),
+            None if self.mode == ReplaceMode::NewSecondary => {
+                targets(self, state).ok()?.iter().map(|node| node.uuid).collect()
+            }
+            _ => Vec::new(),
+        };
+        let primary = state.instance_by_name(&self.instance_name)?.primary;
+        let nodes = state.master.into_iter().chain([primary]).chain(new);
+        Some(Hook::on("mirrors-replace", HookObject::Instance, nodes.collect()))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let name = |node: Option<NodeUuid>| node.map(|node| states.before.name_of_node(node));
+        let new = if let Work::Move { new, .. } = &plan.work { new.secondary } else { None };
+        states
+            .instance(&self.instance_name)
+            .set("MODE", self.mode.as_str())
+            .set("NEW_SECONDARY", name(new).unwrap_or_default())
+            .set("OLD_SECONDARY", name(plan.instance.secondary).unwrap_or_default())
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (old, keeps_old) = (&plan.instance, !self.early_release);
+        let mut script = Script::saying(plan.lines.clone());
+        script.add_all(match &plan.work {
+            Work::Nothing => Vec::new(),
+            Work::Renew { node, disks, failed, mark } => {
+                let change =
+                    ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
+                renewal_steps(old, (*node, disks, failed), &change, done)
+            }
+            Work::Move { new, record, removes_old } => {
+                move_steps((old, new, record), *removes_old, keeps_old, done)
+            }
+        });
+        if !matches!(plan.work, Work::Nothing) && !has_copy_failed(done) {
+            script.say(format!(" - INFO: Instance {}'s disks are in sync", old.name));
+        }
+        script.end();
+        script.steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        if !has_copy_failed(done) {
+            return Ok(());
+        }
+        let instance = &plan.instance;
+        let old = match plan.work {
+            Work::Move { .. } => format!("The old node {KEEPS_REPLICAS}"),
+            _ => "The node keeps its old volumes, whose names end in _replaced".to_owned(),
+        };
+        let text = format!(
+            "the copy has not finished; `gnt-instance activate-disks --wait-for-sync {}` continues \
+             it. Until it has, remove nothing: if the source is lost, the old storage is the last \
+             complete copy (see docs/drbd.md). {old}",
+            instance.name
+        );
+        Err(Fault::new(FaultCode::EnvironmentError, text))
+    }
+}
+
+fn renewal(
+    op: &InstanceReplaceDisks,
+    (state, facts): (&ClusterState, &Facts),
+    lines: &mut Vec<String>,
+) -> Result<Work, Fault> {
+    let (instance, secondary) = find(op, state)?;
+    let primary = guest::primary(state, instance)?.as_ref();
+    let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
+        let all = Replicas::of(instance, node.uuid);
+        all.iter().try_for_each(|it| need(facts, node, &Question::mirror(it.clone())).map(drop))?;
+        Ok(all.failed(facts).iter().map(|disk| disk.index).collect())
+    };
+    let (here, there) = (failed_on(primary)?, failed_on(secondary)?);
+    let all = instance.disks.iter().map(|disk| disk.index);
+    if let Some(index) = op.disks.iter().find(|index| **index as usize >= instance.disks.len()) {
+        return Err(wrong_input(format!("disks: instance {} has no disk {index}", instance.name)));
+    }
+    let named: Vec<u32> = all.filter(|it| op.disks.is_empty() || op.disks.contains(it)).collect();
+    let (node, disks, failed, other_failed) = match (op.mode, here.is_empty(), there.is_empty()) {
+        (ReplaceMode::Auto, true, true) => {
+            lines.push(format!("No disks need replacement for instance '{}'", instance.name));
+            return Ok(Work::Nothing);
+        }
+        (ReplaceMode::Auto, false, _) => (primary, here.clone(), here, there),
+        (ReplaceMode::Auto, true, false) => (secondary, there.clone(), there, here),
+        (ReplaceMode::OnPrimary, ..) => (primary, named, here, there),
+        _ => (secondary, named, there, here),
+    };
+    if let Some(index) = disks.iter().find(|index| other_failed.contains(index)) {
+        return Err(wrong_state(format!(
+            "the storage of disk {index} has failed on the other node, so there is nothing to copy \
+             to node {}",
+            node.name
+        )));
+    }
+    if node.uuid == primary.uuid {
+        let [heirs, _] = Replicas::of(instance, secondary.uuid).split(&failed);
+        heirs.check_can_succeed(facts, instance)?;
+    }
+    for disk in instance.disks.iter().filter(|disk| disks.contains(&disk.index)) {
+        check_expendable(state, facts, instance, disk, node.uuid)?;
+    }
+    if !op.early_release {
+        let chosen = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
+        Space::of(chosen).check(facts, node).map_err(|fault| Fault {
+            message: format!("{}; --early-release frees the old storage first", fault.message),
+            ..fault
+        })?;
+    }
+    let numbers: Vec<String> = disks.iter().map(u32::to_string).collect();
+    lines.push(format!("Replacing disk(s) {} on node {}", numbers.join(", "), node.name));
+    Ok(Work::Renew { node: node.uuid, disks, failed, mark: guest::derived(facts, "renewal", 0) })
+}
+
+fn renewal_steps(
+    instance: &Instance,
+    (node, disks, failed): (NodeUuid, &[u32], &[u32]),
+    renew: &ReplicaChange,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let on = |node, disks: &[u32]| {
+        let chosen = instance.volumes(node).into_iter().filter(|it| disks.contains(&it.index));
+        Replicas::among(chosen.collect(), node)
+    };
+    let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
+    let (target, source) = (on(node, disks), on(other, disks));
+    let (lost, intact): (Vec<u32>, Vec<u32>) = disks.iter().partition(|it| failed.contains(it));
+    // Connected, the source learns whether it is the one that is behind.
+    let connects = on(node, &intact).change(&ReplicaChange::Connect);
+    let mut steps: Vec<Step> = connects.into_iter().map(Step::may_fail).collect();
+    if node == instance.primary {
+        // A secondary replica that is cut off calls itself current, whatever the guest has written.
+        steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
+        steps.extend(on(other, &intact).await_sync());
+        steps.extend(on(node, &intact).change(&ReplicaChange::Confirm));
+        // If the link has only just returned, it has learned what it lacks.
+        steps.extend(on(other, &intact).await_sync());
+        steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
+    } else {
+        steps.extend(source.change(&ReplicaChange::Verify));
+    }
+    steps.extend(target.change(renew));
+    steps.extend(source.change(&ReplicaChange::Connect));
+    // If the copy fails, the result names the storage that stays.
+    let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
+    steps.extend(target.await_copy(instance, done).into_iter().map(|it| it.may_fail_if(keeps_old)));
+    if !has_copy_failed(done) {
+        steps.extend(source.report());
+        steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
+    }
+    steps
+}
+
+fn new_secondary(
+    op: &InstanceReplaceDisks,
+    (state, facts): (&ClusterState, &Facts),
+    lines: &mut Vec<String>,
+) -> Result<Work, Fault> {
+    let (instance, old) = find(op, state)?;
+    let name = match &op.remote_node {
+        Some(name) => name.clone(),
+        None => {
+            let choice = choice(op, state, facts)?;
+            let chosen = choice.choose()?;
+            lines.push(choice.says(&instance.name, &chosen));
+            chosen.into_iter().next().unwrap_or_else(|| old.name.clone())
+        }
+    };
+    let (primary, target) = (guest::primary(state, instance)?, node::find(state, &name)?);
+    if instance.nodes().any(|own| own == target.uuid) {
+        let role = if target.uuid == old.uuid { "already the secondary" } else { "the primary" };
+        return Err(wrong_input(format!("The specified node is {role} node of the instance")));
+    }
+    check_usable(target)?;
+    check_no_old_copy(state, facts, instance, target)?;
+    Space::of(&instance.disks).check(facts, target)?;
+    crate::steps::exclusive::check(state, [target.uuid], &instance.disks)?;
+    lines.extend(check_new_group(state, (primary, target), instance, op.ignore_ipolicy)?);
+    lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
+    let mut new = Instance { secondary: Some(target.uuid), ..instance.clone() };
+    new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()).for_each(|it| it.port = 0);
+    links::wire(state, facts, &mut new)?;
+    let removes_old = may_remove_old(state, facts, instance, old, lines)?;
+    let record = Box::new(Hardware::of(&new));
+    let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
+    new.disks.iter_mut().zip(sizes).for_each(|(disk, size)| disk.size = size);
+    Ok(Work::Move { new: Box::new(new), record, removes_old })
+}
+
+/// Whether the replicas on the old secondary node can be removed after the copy.
+fn may_remove_old(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    old: &Node,
+    lines: &mut Vec<String>,
+) -> Result<bool, Fault> {
+    let answers =
+        |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
+    let mut obstacle = None;
+    if Replicas::of(instance, old.uuid).queries().all(answers) {
+        for disk in &instance.disks {
+            match check_expendable(state, facts, instance, disk, old.uuid) {
+                Err(fault) if is_split(facts, instance, disk) => return Err(fault),
+                Err(_) => obstacle = Some("may have writes that the primary node lacks"),
+                Ok(()) => {}
+            }
+        }
+    } else {
+        obstacle = Some("does not answer");
+    }
+    lines.extend(
+        obstacle.map(|why| format!(" - WARNING: Node {} {why}, and {KEEPS_REPLICAS}", old.name)),
+    );
+    Ok(obstacle.is_none())
+}
+
+/// Only `verify` names the command that deletes them: it knows whether they are still needed.
+pub(crate) const KEEPS_REPLICAS: &str =
+    "keeps its replicas; `gnt-cluster verify` says when they can be removed";
+
+fn has_copy_failed(done: &[StepRecord]) -> bool {
+    done.iter().any(|record| record.call::<DiskAwaitSync>().is_some() && record.has_failed())
+}
+
+fn move_steps(
+    (old, new, record): (&Instance, &Instance, &Hardware),
+    removes_old: bool,
+    keeps_old: bool,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let (Some(from), Some(to)) = (old.secondary, new.secondary) else { return Vec::new() };
+    let mut steps = Vec::from_iter(links::reserve(new, new.disks.iter(), Some(old)));
+    let leaving = Replicas::among(if removes_old { old.volumes(from) } else { Vec::new() }, from);
+    steps.extend(leaving.change(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
+    steps.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Verify));
+    steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
+    let change = InstanceChange::Hardware(Box::new(record.clone()));
+    let record = guest::change(old.uuid, old.serial, change);
+    steps.push(Step::new("record the new secondary node", record).settles());
+    let connects = Replicas::of(new, new.primary).change(&ReplicaChange::Connect);
+    steps.extend(connects.into_iter().map(Step::may_fail));
+    let removals = leaving.iter().map(|it| discard("the old replica of disk", from, it.clone()));
+    let copy = Replicas::of(new, to).await_copy(new, done);
+    if keeps_old {
+        // The result then names the old replicas, which the configuration has forgotten.
+        steps.extend(copy.into_iter().map(Step::may_fail));
+        steps.extend(removals.filter(|_| !has_copy_failed(done)));
+    } else {
+        steps.extend(removals.chain(copy));
+    }
+    steps.extend(Replicas::of(new, new.primary).report());
+    steps
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,109 @@
+//! OP_INSTANCE_FAILOVER (rows O40, C63, I19, S87, S88).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::InstanceFailover;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::units::Millis;
+
+use crate::allocator::check_iallocator;
+use crate::steps::relocation::{Failover, Ignored, Moves, Words};
+use crate::steps::replica_checks::Consent;
+use crate::steps::{guest, relocation, target_node};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+
+impl Moves for InstanceFailover {
+    const WORDS: Words = Words { what: "failovers", done: "failed over" };
+
+    fn name(&self) -> &InstanceName {
+        &self.instance_name
+    }
+
+    fn target_node(&self) -> Option<&NodeName> {
+        self.target_node.as_ref()
+    }
+
+    fn iallocator(&self) -> Option<&String> {
+        self.iallocator.as_ref()
+    }
+
+    fn to(&self, node: NodeName) -> Self {
+        Self { target_node: Some(node), ..self.clone() }
+    }
+}
+
+impl LogicalUnit for InstanceFailover {
+    type Plan = Failover;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_iallocator(self.iallocator.as_ref(), &[&self.target_node])?;
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        relocation::locks(self, stage, state)
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        Some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if let Some(instance) = target_node::open(self, state) {
+            return target_node::facts(self, state, instance);
+        }
+        let (instance, target) = relocation::find(self, state)?;
+        relocation::facts(state, instance, target)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        target_node::more_facts(self, state, facts)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Failover, Fault> {
+        if let Some(instance) = target_node::open(self, state) {
+            let (op, says) = target_node::chosen(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.chosen(says));
+        }
+        let (instance, target) = relocation::find(self, state)?;
+        let consistency = match (self.ignore_consistency, self.unattended) {
+            (true, _) => Consent::Forced,
+            (false, true) => Consent::Unattended,
+            (false, false) => Consent::Operator,
+        };
+        let ignored = Ignored { consistency, policy: self.ignore_ipolicy };
+        relocation::check(state, facts, instance, target, ignored)
+    }
+
+    /// Before it no scripts run where the instance is: that node may be the reason for all this.
+    fn hook(&self, state: &ClusterState, plan: Option<&Failover>) -> Option<Hook> {
+        let hook = match plan {
+            Some(plan) => {
+                let chosen = self.to(plan.target().clone());
+                relocation::hook("instance-failover", &chosen, state)?
+            }
+            None => relocation::hook("instance-failover", self, state)?,
+        };
+        let source = state.instance_by_name(&self.instance_name)?.primary;
+        let runs = |node: &NodeUuid| *node != source || state.master == Some(source);
+        Some(Hook { pre: hook.pre.into_iter().filter(runs).collect(), ..hook })
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Failover) -> HookEnv {
+        relocation::hook_env(states, &self.to(plan.target().clone()))
+            .flag("IGNORE_CONSISTENCY", self.ignore_consistency)
+            .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
+            .flag("FAILOVER_CLEANUP", false)
+    }
+
+    fn steps(&self, plan: &Failover, done: &[StepRecord]) -> Vec<Step> {
+        relocation::steps(plan, self.shutdown_timeout.0, done)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,188 @@
+//! OP_INSTANCE_QUERY_DATA (rows O47, X28). What a node does not answer is null.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::compat;
+use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaTrouble};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::opcodes::InstanceQueryData;
+use gantry_model::query::Resource;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use serde_json::{Value, json};
+
+use crate::read_only::Inquiry;
+use crate::steps::guest;
+use crate::wrong_input;
+
+/// Most instances in one answer, which goes into the log. Each takes about 4 KiB.
+const INSTANCES_MAX: usize = 1_000;
+
+/// The major number of DRBD's devices.
+const DRBD_MAJOR: u32 = 147;
+
+/// Keys of the answer, and the columns that have their values.
+const COLUMNS: [(&str, &str); 22] = [
+    ("name", "name"),
+    ("config_state", "admin_state"),
+    ("pnode", "pnode"),
+    ("pnode_group_uuid", "pnode.group.uuid"),
+    ("pnode_group_name", "pnode.group"),
+    ("snodes", "snodes"),
+    ("snodes_group_uuids", "snodes.group.uuid"),
+    ("snodes_group_names", "snodes.group"),
+    ("os", "os"),
+    ("disk_template", "disk_template"),
+    ("hypervisor", "hypervisor"),
+    ("network_port", "network_port"),
+    ("hv_instance", "custom_hvparams"),
+    ("hv_actual", "hvparams"),
+    ("be_instance", "custom_beparams"),
+    ("be_actual", "beparams"),
+    ("os_instance", "custom_osparams"),
+    ("os_actual", "osparams"),
+    ("serial_no", "serial_no"),
+    ("mtime", "mtime"),
+    ("ctime", "ctime"),
+    ("uuid", "uuid"),
+];
+
+type Replicas = BTreeMap<(NodeUuid, DiskUuid), MirrorState>;
+
+fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a Instance>, Fault> {
+    let named =
+        op.instances.iter().map(|name| state.find_instance(name.as_str()).map(AsRef::as_ref));
+    let all: Vec<&Instance> = match op.instances.is_empty() {
+        true => state.instances.values().map(AsRef::as_ref).collect(),
+        false => named.collect::<Result<_, _>>()?,
+    };
+    match all.len() {
+        ..=INSTANCES_MAX => Ok(all),
+        n => Err(wrong_input(format!("instances: {n} are too many; name at most {INSTANCES_MAX}"))),
+    }
+}
+
+impl Inquiry for InstanceQueryData {
+    fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let mut all = Vec::new();
+        for instance in chosen(self, state)?.into_iter().filter(|_| !self.is_static) {
+            all.push((instance.primary, guest::guest_query(instance)));
+            for disk in instance.disks.iter().filter(|disk| disk.template().is_mirrored()) {
+                let query = |node| (node, FactQuery::Mirror(Box::new(instance.volume(disk, node))));
+                all.extend(instance.nodes().map(query));
+            }
+        }
+        all.retain(|(node, _)| state.nodes.get(node).is_some_and(|node| !node.offline));
+        Ok(all)
+    }
+
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
+        let (mut runs, mut replicas) = (BTreeMap::new(), Replicas::new());
+        for (node, query, fact) in &facts.answers {
+            match (query, fact) {
+                (FactQuery::Guest { instance, .. }, Fact::Guest(report)) => {
+                    runs.insert(*instance, report.as_ref().is_some_and(|it| !it.state.is_over()));
+                }
+                (FactQuery::Mirror(disk), Fact::Mirror(mirror)) => {
+                    replicas.insert((*node, disk.uuid), *mirror);
+                }
+                _ => {}
+            }
+        }
+        let one = |instance: &Instance| {
+            let runs = runs.get(&instance.uuid).copied();
+            Ok((instance.name.to_string(), details(state, instance, runs, &replicas)?))
+        };
+        chosen(self, state)?.into_iter().map(one).collect()
+    }
+}
+
+fn details(
+    state: &ClusterState,
+    instance: &Instance,
+    runs: Option<bool>,
+    replicas: &Replicas,
+) -> Result<Value, Fault> {
+    let (fields, names) =
+        (COLUMNS.map(|(_, column)| column.to_owned()), [instance.name.to_string()]);
+    let table =
+        gantry_engine::query::configured(state, None, Resource::Instance, (&fields, &names))?;
+    let cells = table.rows.into_iter().flatten().zip(table.fields);
+    let values = cells.map(|(cell, field)| compat::value(cell, field.kind));
+    let mut all: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
+    let defaults = guest::defaults(state, instance.primary)?;
+    let nics = instance.nics.iter().map(|nic| {
+        let network = nic.network.and_then(|it| state.networks.get(&it));
+        let (name, params) =
+            (network.map(|it| json!({ "name": it.name })), defaults.nic_parameters(nic));
+        json!([
+            nic.name,
+            nic.uuid,
+            nic.ip,
+            nic.mac,
+            params.mode,
+            params.link,
+            params.vlan,
+            nic.network,
+            name
+        ])
+    });
+    all["nics"] = nics.collect();
+    let is_offline = instance.admin_state == AdminState::Offline;
+    all["run_state"] = json!(runs.map(|runs| match (runs, is_offline) {
+        (true, _) => "up",
+        (false, true) => "offline",
+        (false, false) => "down",
+    }));
+    all["disks"] = instance.disks.iter().map(|it| disk(state, instance, it, replicas)).collect();
+    Ok(all)
+}
+
+fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Replicas) -> Value {
+    let id = Value::from_iter(disk.location.id().into_iter().map(|(_, part)| part));
+    let mut all = json!({
+        "iv_name": format!("disk/{}", disk.index), "dev_type": disk.template().in_ganeti(),
+        "logical_id": id, "drbd_info": null, "pstatus": null, "sstatus": null, "children": [],
+        "mode": disk.mode, "size": disk.size, "spindles": null, "name": disk.name,
+        "uuid": disk.uuid,
+    });
+    let (Some(link), Some(secondary)) = (disk.location.link(), instance.secondary) else {
+        if disk.template().is_mirrored() {
+            // It has no device, so Ganeti's tools must not take it for DRBD.
+            all["dev_type"] = json!(disk.template());
+        }
+        return all;
+    };
+    let (primary, minor) = (instance.primary, link.minor);
+    all["logical_id"] = json!([primary, secondary, link.port, minor, minor, null]);
+    all["drbd_info"] = json!({
+        "primary_node": state.name_of_node(primary), "primary_minor": minor,
+        "secondary_node": state.name_of_node(secondary), "secondary_minor": minor,
+        "port": link.port,
+    });
+    for (key, node) in [("pstatus", primary), ("sstatus", secondary)] {
+        let replica = replicas.get(&(node, disk.uuid)).filter(|it| it.role.is_some());
+        all[key] = json!(replica.map(|it| status(disk, minor, it)));
+    }
+    let child = |(group, name)| {
+        json!({
+            "iv_name": null, "dev_type": "plain", "logical_id": [group, name], "drbd_info": null,
+            "pstatus": null, "sstatus": null, "children": [], "mode": disk.mode, "size": null,
+            "spindles": null, "name": null, "uuid": null,
+        })
+    };
+    all["children"] = disk.location.logical_volumes().into_iter().map(child).collect();
+    all["children"][0]["size"] = json!(disk.size);
+    all
+}
+
+/// Path, major, minor, percent synchronized, seconds left, whether it is degraded, and its local
+/// storage: 1 is in order, 3 has failed.
+fn status(disk: &Disk, minor: u16, replica: &MirrorState) -> Value {
+    let missing = replica.missing.0 as f64 / disk.size.0.max(1) as f64;
+    let percent = (missing > 0.0).then(|| 100.0 * (1.0 - missing).max(0.0));
+    let is_degraded = !replica.in_sync || replica.trouble.is_some();
+    let storage = if replica.trouble == Some(ReplicaTrouble::StorageFailed) { 3 } else { 1 };
+    json!([format!("/dev/drbd{minor}"), DRBD_MAJOR, minor, percent, null, is_degraded, storage])
+}

@@ -1,0 +1,230 @@
+//! OP_INSTANCE_MIGRATE (rows O41, C64, I17, I18, D87).
+//!
+//! The guest executes on its old node until it executes on its new one, under the next epoch; the
+//! configuration follows at once. Up to that moment everything can be taken back, from then on
+//! nothing is: what remains to be done on the old node is done by the clean-up, should it fail.
+
+mod cleanup;
+mod live;
+mod post_copy;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{InstanceMigrate, SHUTDOWN_TIMEOUT};
+use gantry_model::params::MigrationMode;
+use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, Question};
+use gantry_model::rpc::report::GuestState;
+use gantry_model::steps::{Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use self::cleanup::CleanUp;
+pub(crate) use self::live::{Migration, with_disks};
+use crate::allocator::check_iallocator;
+use crate::steps::relocation::{Failover, Ignored, Moves, Words};
+use crate::steps::replica_checks::Consent;
+use crate::steps::{guest, relocation, target_node};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub enum Plan {
+    /// It moves while it runs.
+    Live(Box<Migration>),
+    /// It does not run, or must not move while it does.
+    Failover(Box<Failover>),
+    /// An earlier migration is brought to its end, or back to its beginning.
+    CleanUp(Box<CleanUp>),
+}
+
+impl Plan {
+    /// The same to a node that was chosen among all, which is said first.
+    fn chosen(self, says: String) -> Self {
+        match self {
+            Self::Live(plan) => Self::Live(Box::new(plan.chosen(says))),
+            Self::Failover(plan) => Self::Failover(Box::new(plan.chosen(says))),
+            // Nothing is chosen for it.
+            Self::CleanUp(plan) => Self::CleanUp(plan),
+        }
+    }
+
+    /// The opcode as it is carried out: to the node that was chosen, if one was.
+    fn of(&self, op: &InstanceMigrate) -> InstanceMigrate {
+        match self {
+            Self::Live(plan) => op.to(plan.target().clone()),
+            Self::Failover(plan) => op.to(plan.target().clone()),
+            Self::CleanUp(plan) => op.to(plan.target().clone()),
+        }
+    }
+}
+
+impl Moves for InstanceMigrate {
+    const WORDS: Words = Words { what: "migrations", done: "migrated" };
+
+    fn name(&self) -> &InstanceName {
+        &self.instance_name
+    }
+
+    fn target_node(&self) -> Option<&NodeName> {
+        self.target_node.as_ref()
+    }
+
+    fn iallocator(&self) -> Option<&String> {
+        self.iallocator.as_ref()
+    }
+
+    fn to(&self, node: NodeName) -> Self {
+        Self { target_node: Some(node), ..self.clone() }
+    }
+}
+
+impl LogicalUnit for InstanceMigrate {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.cleanup && self.iallocator.is_some() {
+            let text = "iallocator: cannot be used with a cleanup, which only finds out where the \
+                        instance is";
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
+        check_iallocator(self.iallocator.as_ref(), &[&self.target_node])
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        relocation::locks(self, stage, state)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        if let Some(instance) = target_node::open(self, state) {
+            return match self.cleanup {
+                true => guest::all_queries(state, instance),
+                false => target_node::facts(self, state, instance),
+            };
+        }
+        let (instance, target) = relocation::find(self, state)?;
+        if self.cleanup {
+            return cleanup::facts(state, instance, target);
+        }
+        let mut queries = relocation::facts(state, instance, target)?;
+        let source = guest::primary_even_if_offline(state, instance)?;
+        if !source.offline {
+            queries.push((source.uuid, movable(state, instance)?.into()));
+            queries.push((source.uuid, FactQuery::Node));
+        }
+        Ok(queries)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if self.cleanup { Vec::new() } else { target_node::more_facts(self, state, facts) }
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        if let Some(instance) = target_node::open(self, state) {
+            if self.cleanup {
+                return self.to(cleanup::other_node(state, facts, instance)?).check(state, facts);
+            }
+            let (op, says) = target_node::chosen(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.chosen(says));
+        }
+        let (instance, target) = relocation::find(self, state)?;
+        if self.cleanup {
+            return Ok(Plan::CleanUp(Box::new(cleanup::check(state, facts, instance, target)?)));
+        }
+        if let Some(why) = fails_over(self, state, instance, facts)? {
+            let ignored = Ignored { consistency: Consent::Operator, policy: self.ignore_ipolicy };
+            let mut plan = relocation::check(state, facts, instance, target, ignored)?;
+            plan.notes.insert(0, format!(" - INFO: {why}"));
+            return Ok(Plan::Failover(Box::new(plan)));
+        }
+        Ok(Plan::Live(Box::new(live::check(self, state, facts, instance, target)?)))
+    }
+
+    fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
+        match plan {
+            Some(plan) => relocation::hook("instance-migrate", &plan.of(self), state),
+            None => relocation::hook("instance-migrate", self, state),
+        }
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let live = match plan {
+            Plan::Live(plan) => plan.is_live(),
+            Plan::Failover(_) | Plan::CleanUp(_) => self.mode == Some(MigrationMode::Live),
+        };
+        relocation::hook_env(states, &plan.of(self))
+            .flag("MIGRATE_LIVE", live)
+            .flag("MIGRATE_CLEANUP", self.cleanup)
+            .flag("ALLOW_RUNTIME_CHANGES", self.allow_runtime_changes)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        match plan {
+            Plan::Live(plan) => live::steps(plan, done),
+            Plan::Failover(plan) => relocation::steps(plan, SHUTDOWN_TIMEOUT.0, done),
+            Plan::CleanUp(plan) => cleanup::steps(plan, done),
+        }
+    }
+}
+
+/// Asks whether the guest runs and can move as what its new node would make.
+fn movable(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Question<Option<Box<MovableGuest>>>, Fault> {
+    let spec = guest::spec(state, instance, state.next_epoch(instance))?;
+    Ok(Question::movable(spec))
+}
+
+/// Why it is failed over instead, in Ganeti's words, if it is. An error where it must not be.
+fn fails_over(
+    op: &InstanceMigrate,
+    state: &ClusterState,
+    instance: &Instance,
+    facts: &Facts,
+) -> Result<Option<&'static str>, Fault> {
+    let cluster = guest::cluster(state)?;
+    if instance.admin_state != AdminState::Up && op.allow_failover {
+        let why = "Instance is marked down or offline, fallback allowed, switching to failover";
+        return Ok(Some(why));
+    }
+    if instance.beparams.over(&cluster.beparams).always_failover {
+        return Ok(Some("Instance configured to always failover; fallback to failover"));
+    }
+    match cannot_move(state, instance, facts)? {
+        None => Ok(None),
+        Some(_) if op.allow_failover => {
+            Ok(Some("Can't migrate, instance offline, fallback to failover"))
+        }
+        Some(why) => {
+            let text = format!("Can't migrate, please use failover: {why}");
+            Err(Fault::new(FaultCode::WrongState, text))
+        }
+    }
+}
+
+/// Why the guest cannot move while it runs.
+fn cannot_move(
+    state: &ClusterState,
+    instance: &Instance,
+    facts: &Facts,
+) -> Result<Option<String>, Fault> {
+    let (name, source) = (&instance.name, guest::primary_even_if_offline(state, instance)?);
+    if source.offline {
+        return Ok(Some(format!("node {} is marked offline", source.name)));
+    }
+    Ok(match need(facts, source, &movable(state, instance)?) {
+        Ok(Some(guest)) if guest.report.epoch != instance.run_epoch => Some(format!(
+            "node {} runs it from another start (epoch {}, the last one is {})",
+            source.name, guest.report.epoch, instance.run_epoch
+        )),
+        Ok(Some(guest)) if guest.report.state == GuestState::Running => None,
+        Ok(_) => Some(format!("Instance {name} is not running")),
+        Err(fault) => Some(fault.message),
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! The end of a migration that did not come to its own: where does the guest run? (I18)
+//!
+//! The epochs tell: one that is higher than the last on record has just been moved there, a lower
+//! one is an old run, which is ended and never taken for the instance.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{Instance, Node};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::names::NodeName;
+use gantry_model::rpc::calls::{MigrationLimits, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::rpc::report::{GuestReport, GuestState};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::live::resume;
+use super::post_copy::Split;
+use crate::steps::mirror::Replicas;
+use crate::steps::relocation::{Script, stop_old};
+use crate::steps::{guest, mirror};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct CleanUp {
+    /// The instance as it is.
+    instance: Instance,
+    home: Node,
+    other: Node,
+    /// The epoch under which it runs there.
+    epoch: RunEpoch,
+    /// Whether it is stopped there, because it was to leave.
+    is_stopped: bool,
+    /// What is left of it on the other node.
+    left: Option<RunEpoch>,
+    /// The limits of the migration, if that rest still has memory that the guest needs.
+    post_copy: Option<MigrationLimits>,
+    /// Whether the guest has not begun since the switch to post-copy.
+    has_to_begin: bool,
+}
+
+impl CleanUp {
+    /// The node that the migration went to.
+    pub(super) fn target(&self) -> &NodeName {
+        if self.home.uuid == self.instance.primary { &self.other.name } else { &self.home.name }
+    }
+}
+
+/// The node with the newest guest of the instance. If there is none, a silent node may have it.
+pub(super) fn other_node(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<NodeName, Fault> {
+    let nodes =
+        guest::elsewhere_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
+    let likeliest = nodes.filter(|node| !node.offline).max_by_key(|node| {
+        let answer = facts.answer(node.uuid, &guest::guest_question(instance));
+        let epoch = answer.and_then(Option::as_ref).map(|guest| guest.epoch);
+        (epoch.filter(|epoch| *epoch > instance.run_epoch), answer.is_none(), epoch)
+    });
+    likeliest.map(|node| node.name.clone()).ok_or_else(|| {
+        Fault::new(FaultCode::WrongState, "no other node is online; name the target with -n")
+    })
+}
+
+pub(super) fn facts(
+    state: &ClusterState,
+    instance: &Instance,
+    target: &Node,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    if target.offline && instance.disk_template.is_mirrored() {
+        mirror::check_usable(target)?;
+    }
+    let source = guest::primary(state, instance)?;
+    // Of a node that is marked offline, somebody has said that it runs nothing.
+    let nodes = [Some(source.uuid), (!target.offline).then_some(target.uuid)];
+    let query = guest::guest_query(instance);
+    Ok(nodes.into_iter().flatten().map(|node| (node, query.clone())).collect())
+}
+
+/// Decides.
+pub(super) fn check(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    target: &Node,
+) -> Result<CleanUp, Fault> {
+    let source = guest::primary(state, instance)?;
+    let here = guest::running(facts, instance, source)?;
+    let there = match target.offline {
+        true => None,
+        false => guest::running(facts, instance, target)?,
+    };
+    let executes = |report: &&GuestReport| report.state == GuestState::Running;
+    let newer = there.filter(|report| report.epoch > instance.run_epoch);
+    // One that is paused has run there, for example until its disk was full.
+    let moved =
+        newer.filter(|report| matches!(report.state, GuestState::Running | GuestState::Paused));
+    let stays = here.filter(|report| report.epoch == instance.run_epoch);
+    let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
+    // What waits for its memory there has never executed.
+    let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
+    let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
+    // After the switch to post-copy there is no way back.
+    let has_to_begin = waits_there && stays.is_some_and(is_leaving);
+    let moved = if has_to_begin { newer } else { moved };
+    let (home, other, epoch, left) = match (moved, stays) {
+        (Some(_), Some(stays)) if executes(&stays) => {
+            return refuse(
+                "Instance seems to be running on two nodes, or the hypervisor is confused; you \
+                 will have to ensure manually that it runs only on one and restart this operation",
+            );
+        }
+        (Some(moved), _) => (target, source.as_ref(), moved.epoch, here),
+        (None, Some(stays))
+            if is_leaving(stays) || (stays.state == GuestState::Moved && !waits_there) =>
+        {
+            return refuse(
+                "The memory of the instance has moved to the other node, where it may have run \
+                 and changed its disks: it cannot continue, but 'gnt-instance startup' starts it \
+                 again",
+            );
+        }
+        (None, Some(stays)) => (source.as_ref(), target, stays.epoch, there),
+        (None, None) => {
+            return refuse(
+                "Instance does not seem to be running at all; in this case it's safer to repair \
+                 by running 'gnt-instance stop' to ensure disk shutdown, and then restarting it",
+            );
+        }
+    };
+    let limits = MigrationLimits::of(&guest::cluster(state)?.hvparams_of(instance));
+    // A busy hypervisor reports another state, so the guest itself is asked in case of doubt.
+    let may_be_needed = |left: &GuestReport| {
+        limits.post_copy && left.epoch < epoch && left.state != GuestState::Moved
+    };
+    let is_needed = left.is_some_and(|left| is_leaving(left) || may_be_needed(left));
+    Ok(CleanUp {
+        post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
+        has_to_begin,
+        instance: instance.clone(),
+        home: home.clone(),
+        other: other.clone(),
+        epoch,
+        is_stopped: moved.is_none() && stays.is_some_and(|stays| !executes(&stays)),
+        left: left.map(|report| report.epoch),
+    })
+}
+
+pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
+    let CleanUp { instance, home, other, .. } = plan;
+    let mut script = Script::saying(vec![format!("* instance running on: {}", home.name)]);
+    if plan.has_to_begin {
+        script.add_all(Replicas::of(instance, other.uuid).change(&ReplicaChange::Confirm));
+    }
+    script.add_all(Replicas::of(instance, home.uuid).take_over_step(Handover::Found));
+    if home.uuid == instance.primary {
+        script
+            .say(format!("* instance confirmed to be running on its primary node ({})", home.name));
+    } else {
+        script
+            .say(format!("* instance running on secondary node ({}), updating config", home.name));
+        let change = InstanceChange::Move {
+            primary: home.uuid,
+            secondary: instance.disk_template.is_mirrored().then_some(other.uuid),
+            epoch: plan.epoch,
+            stopped: true,
+        };
+        let act = guest::change(instance.uuid, instance.serial, change);
+        let name = format!("assign the instance to node {}", home.name);
+        script.add(Step::new(name, act).settles());
+    }
+    if let Some(limits) = plan.post_copy {
+        let split = Split { instance, source: other.uuid, target: home, epoch: plan.epoch, limits };
+        script.say(format!("* fetching the rest of the memory from node {}", other.name));
+        script.add(split.resume());
+        split.send_rest(&mut script, done);
+    }
+    script.say(format!("* closing instance disks on node {}", other.name));
+    script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
+    if plan.is_stopped {
+        let act = Act::call(home.uuid, resume(instance, plan.epoch));
+        let name = format!("resume instance {} on node {}", instance.name, home.name);
+        script.add(Step::new(name, act));
+    }
+    script.add_all(Replicas::of(instance, other.uuid).follow());
+    script.add_all(Replicas::of(instance, home.uuid).use_alone());
+    if instance.disk_template.is_mirrored() {
+        script.say("* wait until resync is done");
+    }
+    script.add_all(Replicas::of(instance, other.uuid).await_sync());
+    script.say("* done");
+    script.end();
+    script.steps
+}

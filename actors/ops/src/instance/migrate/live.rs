@@ -1,0 +1,328 @@
+//! A guest that moves while it runs.
+
+pub(crate) mod with_disks;
+
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::RunEpoch;
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::params::{HvParams, MigrationMode};
+use gantry_model::rpc::calls;
+use gantry_model::rpc::calls::{
+    InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage, ReplicaChange,
+};
+use gantry_model::rpc::facts::{Facts, FittingVersions, MovableGuest, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
+
+use super::super::modify::balloon_step;
+use super::post_copy::{Split, reports};
+use crate::instance::checks::policy::check_new_group;
+use crate::need;
+use crate::steps::live_copy::report_after;
+use crate::steps::mirror::Replicas;
+use crate::steps::relocation::{Script, give, left_over, stop_old};
+use crate::steps::{guest, mirror};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Migration {
+    /// The instance as it was.
+    instance: Instance,
+    source: Node,
+    target: Node,
+    /// The guest there, under its new epoch.
+    spec: GuestSpec,
+    /// Whether it executes while its memory moves.
+    live: bool,
+    /// The memory that it must shrink to first, because the new node has no more.
+    shrinks_to: Option<MiB>,
+    /// What is left on the new node of an old run.
+    left: Option<RunEpoch>,
+    /// Lines for the job's log, said first.
+    notes: Vec<String>,
+    /// Whether its new node was chosen among all.
+    chosen: bool,
+}
+
+impl Migration {
+    /// The same to a node that was chosen among all, which is said first.
+    pub(super) fn chosen(mut self, says: String) -> Self {
+        self.notes.insert(0, says);
+        self.chosen = true;
+        self
+    }
+
+    pub(super) fn target(&self) -> &NodeName {
+        &self.target.name
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.live
+    }
+
+    fn split(&self) -> Split<'_> {
+        let Self { instance, source, target, spec, .. } = self;
+        let limits = MigrationLimits::of(&spec.hvparams);
+        Split { instance, source: source.uuid, target, epoch: spec.epoch, limits }
+    }
+}
+
+/// Decides; that the guest runs and can move is known.
+pub(super) fn check(
+    op: &InstanceMigrate,
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    target: &Node,
+) -> Result<Migration, Fault> {
+    let source = guest::primary_even_if_offline(state, instance)?;
+    mirror::check_usable(target)?;
+    if guest::strays(state, facts, instance).iter().any(|stray| stray.is_leaving) {
+        guest::not_elsewhere(state, facts, instance, None)?;
+    }
+    crate::steps::growth::check_finished(instance)?;
+    let mut notes = Vec::new();
+    notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
+    let spec = guest::spec_on(state, instance, target)?;
+    let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
+    let movable = movable.ok_or_else(|| {
+        let text = format!("Instance {} is not running", instance.name);
+        Fault::new(FaultCode::WrongState, text)
+    })?;
+    let used = movable.report.memory;
+    let least =
+        if op.allow_runtime_changes { memory::least(state, instance).min(used) } else { used };
+    let free = guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), least)?;
+    let shrinks_to = free.filter(|free| *free < used);
+    let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
+    let (places, dimms) = (movable.places.clone(), movable.dimms.clone());
+    notes.extend(check_versions(op, facts, movable, source, target)?);
+    let mode = op.wanted_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
+    if let Some(why) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
+        let name = &instance.name;
+        let text = format!("Instance {name} cannot migrate live: {why}; use --non-live");
+        return Err(Fault::new(FaultCode::WrongState, text));
+    }
+    // The default machine type of the new node may differ from that of the running guest.
+    let hvparams = match &movable.machine {
+        Some(machine) => spec.hvparams.clone().on_machine(machine),
+        None => spec.hvparams.clone(),
+    };
+    let mut hvparams = hvparams.on_accelerator(&movable.report.accelerator);
+    // A guest with local disks must not begin before the configuration names their copies.
+    if let HvParams::Kvm(params) = &mut hvparams
+        && (mode != MigrationMode::Live || with_disks::is_needed(instance))
+    {
+        params.forbid_post_copy();
+    }
+    let cpu_level = movable.cpu_level;
+    Ok(Migration {
+        instance: instance.clone(),
+        source: source.as_ref().clone(),
+        target: target.clone(),
+        live: mode == MigrationMode::Live,
+        left: left_over(facts, instance, target)?,
+        spec: GuestSpec { hvparams, places, dimms, balloon, cpu_level, ..spec },
+        shrinks_to,
+        notes,
+        chosen: false,
+    })
+}
+
+/// The new node must have a version of the hypervisor that can take the guest. In Ganeti's words.
+fn check_versions(
+    op: &InstanceMigrate,
+    facts: &Facts,
+    guest: &MovableGuest,
+    source: &Node,
+    target: &Node,
+) -> Result<Vec<String>, Fault> {
+    let kind = guest.report.hypervisor;
+    let version = |node: &Node| -> Result<String, Fault> {
+        let info = need(facts, node, &Question::node())?;
+        let known = info.hypervisors.iter().find(|(known, _)| *known == kind);
+        Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
+    };
+    let to = version(target)?;
+    let (from, why) = match &guest.fits {
+        FittingVersions::All => return Ok(Vec::new()),
+        FittingVersions::Same | FittingVersions::Among(_) => (version(source)?, None),
+        FittingVersions::Below { why, .. } => (guest.version.clone(), Some(why)),
+    };
+    let fits = match &guest.fits {
+        FittingVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),
+        FittingVersions::Among(versions) => versions.contains(&to),
+        FittingVersions::All | FittingVersions::Same => from == to,
+    };
+    if fits {
+        return Ok(Vec::new());
+    }
+    if !op.ignore_hvversions {
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        let text = format!(
+            "Unsupported migration between hypervisor versions ({from} to {to}){why}; use \
+             --ignore-hvversions to try anyway"
+        );
+        return Err(Fault::new(FaultCode::WrongState, text));
+    }
+    let mismatch = format!(
+        "* warning: hypervisor version mismatch between source ({from}) and target ({to}) node"
+    );
+    Ok(vec![mismatch, "  continuing anyway (told to ignore version mismatch)".to_owned()])
+}
+
+/// Of a version, which may stand among other words.
+fn first_number(version: &str) -> Option<u32> {
+    let digits = version.split(|c: char| !c.is_ascii_digit()).find(|part| !part.is_empty());
+    digits?.parse().ok()
+}
+
+/// All its steps. Up to the one in which the guest begins to execute on its new node everything can
+/// be taken back. The order of the undos matters: first the new node removes its guest, then the
+/// old one continues with the one that it has.
+pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
+    let Migration { instance, source, target, spec, .. } = plan;
+    let mut script = Script::saying(plan.notes.clone());
+    script.say(format!("Migrating instance {}", instance.name));
+    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    open_both(plan, &mut script);
+    prepare(plan, &mut script);
+    let split = send_memory(plan, &mut script, done);
+    // If the link has failed meanwhile, the guest has written to its old replica only.
+    script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
+    script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
+    let name = format!("resume instance {} on node {}", instance.name, target.name);
+    let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
+    script.add(split.map_or_else(|| Step::new(name, arrives), |it| it.resume()).settles());
+    script.add(give(instance, source, target, spec.epoch, true));
+    if let Some(split) = split {
+        split.send_rest(&mut script, done);
+    }
+    script.say(format!("* closing instance disks on node {}", source.name));
+    script.add(stop_old(instance, source.uuid, instance.run_epoch));
+    // A stop is done when the guest has ended, also if a disk stayed open.
+    script.add_all(Replicas::of(instance, source.uuid).follow());
+    script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
+    script.add_all(Replicas::of(instance, target.uuid).use_alone());
+    script.steps_of(instance, target, plan.chosen)
+}
+
+/// Both replicas are primary, so both would ask to write alone if the link failed now.
+fn hand_over_replicas(plan: &Migration) -> Option<Step> {
+    let back = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
+    let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
+    Some(step.undone_by(Act::Config(back)))
+}
+
+/// The new node gets a guest that waits for the memory.
+fn prepare(plan: &Migration, script: &mut Script) {
+    let Migration { instance, source, target, spec, .. } = plan;
+    if let Some(memory) = plan.shrinks_to {
+        script.say(format!("* setting the instance memory to {}", memory.0));
+        script.add(balloon_step(instance, memory));
+    }
+    script.say(format!("* preparing {} to accept the instance", target.name));
+    let stays = Act::call(source.uuid, resume(instance, instance.run_epoch));
+    script.add(reserve_epoch(plan).undone_by(stays));
+    let with_disks = with_disks::is_needed(instance);
+    let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
+    let name = format!("accept instance {} on node {}", instance.name, target.name);
+    let accept = Step::new(name, Act::call(target.uuid, accept));
+    script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
+}
+
+/// Returns the guest if only a part of its memory is sent before it begins on the new node.
+fn send_memory<'a>(
+    plan: &'a Migration,
+    script: &mut Script,
+    done: &[StepRecord],
+) -> Option<Split<'a>> {
+    script.say(format!("* migrating instance to {}", plan.target.name));
+    script.say("* starting memory transfer");
+    script.add(transfer(plan, 0));
+    for (n_reports, report) in (1..).zip(reports(done, MigrationStage::Send)) {
+        if report.is_behind {
+            script.say(
+                "* the instance writes faster than its memory is sent: switching to post-copy",
+            );
+            // The last moment at which a replica that has fallen behind lets the guest stay.
+            let replicas = Replicas::of(&plan.instance, plan.source.uuid);
+            script.add_all(replicas.change(&ReplicaChange::Confirm));
+            script.add_all(hand_over_replicas(plan));
+            script.add(plan.split().switch());
+            return Some(plan.split());
+        }
+        script.add(transfer(plan, n_reports));
+    }
+    script.say("* memory transfer complete");
+    None
+}
+
+/// Sends the memory, or waits for the rest of it.
+fn transfer(plan: &Migration, n_reports: usize) -> Step {
+    let Migration { instance, source, target, .. } = plan;
+    let migrate = calls::InstanceMigrate {
+        live: plan.live,
+        with_disks: with_disks::is_needed(instance),
+        ..plan.split().call(MigrationStage::Send, report_after(n_reports))
+    };
+    let name = format!("move instance {} to node {}", instance.name, target.name);
+    Step::new(name, Act::call(source.uuid, migrate))
+}
+
+/// Lets the guest of this epoch execute.
+pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
+    InstanceResume {
+        instance: instance.uuid,
+        hypervisor: instance.hypervisor(),
+        epoch,
+        rest_from: None,
+    }
+}
+
+/// Both replicas of each disk are the same, and may be used at the same time.
+fn open_both(plan: &Migration, script: &mut Script) {
+    let Migration { instance, source, target, .. } = plan;
+    script.say("* checking disk consistency between source and target");
+    script.add_all(Replicas::of(instance, target.uuid).follow());
+    if instance.disk_template.is_mirrored() {
+        script.say("* wait until resync is done");
+    }
+    script.add_all(Replicas::of(instance, target.uuid).await_sync());
+    for (node, before) in [(source, MirrorRole::Primary), (target, MirrorRole::Secondary)] {
+        script.say(format!("* opening instance disks on node {} in shared mode", node.name));
+        script.add_all(Replicas::of(instance, node.uuid).iter().map(|disk| {
+            let name = format!("share disk {} on node {}", disk.index, node.name);
+            Step::new(name, mirror::set_role(node.uuid, disk, MirrorRole::Shared))
+                .undone_by(mirror::set_role(node.uuid, disk, before))
+        }));
+    }
+}
+
+/// The guest may come to the new node without anybody hearing of it, and end there. Whatever is
+/// started then must not be taken for it. It shares an entry with the call that it stands before.
+fn reserve_epoch(plan: &Migration) -> Step {
+    let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
+    let change = InstanceChange::BeginMigration(open);
+    let act = guest::change(plan.instance.uuid, plan.instance.serial, change);
+    Step::new("reserve an epoch for the migrated guest", act)
+}
+
+/// Ends the guest that waits for its memory. Replicas of disks are given up by their own undo.
+fn take_back(plan: &Migration) -> InstanceStop {
+    let whole = |disk: &&Volume| disk.replica.is_none();
+    InstanceStop {
+        instance: plan.instance.uuid,
+        hypervisor: plan.instance.hypervisor(),
+        timeout: Millis(0),
+        epoch: Some(plan.spec.epoch),
+        disks: plan.spec.disks.iter().filter(whole).cloned().collect(),
+    }
+}

@@ -1,0 +1,110 @@
+//! A guest that moves while it runs, together with its local disks.
+//!
+//! Each node has disks of its own, so the guest must not execute on the new one before the
+//! configuration names them. It is stopped from the end of the transfer until then, and both sets
+//! of disks are the same.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, Reach};
+use gantry_model::config::{GuestSpec, Instance, Node};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::params::MigrationMode;
+use gantry_model::rpc::calls::{CopyStage, Receiver};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use super::super::{cannot_move, movable};
+use super::{Migration, prepare, resume, send_memory};
+use crate::steps::guest;
+use crate::steps::live_copy::Copies;
+use crate::steps::relocation::{Script, stop_old};
+use crate::wrong_state;
+
+/// Whether the disks of an instance have data that only its node has.
+pub(super) fn is_needed(instance: &Instance) -> bool {
+    let rules = instance.disk_template.rules();
+    rules.reach == Reach::Node && rules.kind != DiskKind::Record
+}
+
+/// The guest that the new node is asked about. Local disks do not exist there yet.
+pub(crate) fn as_asked(instance: &Instance, spec: &GuestSpec) -> GuestSpec {
+    let is_local = instance.disk_template.rules().reach == Reach::Node;
+    GuestSpec { disks: if is_local { Vec::new() } else { spec.disks.clone() }, ..spec.clone() }
+}
+
+/// What is asked beyond that.
+pub(crate) fn queries(
+    state: &ClusterState,
+    instance: &Instance,
+    target: &Node,
+) -> Result<[(NodeUuid, FactQuery); 3], Fault> {
+    Ok([
+        (instance.primary, movable(state, instance)?.into()),
+        (instance.primary, FactQuery::Node),
+        (target.uuid, guest::guest_query(instance)),
+    ])
+}
+
+/// `new` is the instance on the other node, with the copies of its disks.
+pub(crate) fn check(
+    (state, facts): (&ClusterState, &Facts),
+    Copies { old, new }: Copies<'_>,
+    target: &Node,
+    ignore_ipolicy: bool,
+) -> Result<Migration, Fault> {
+    if let Some(why) = cannot_move(state, old, facts)? {
+        return Err(wrong_state(format!(
+            "Can't move it live, please move it without --live: {why}"
+        )));
+    }
+    let mode = Some(MigrationMode::Live);
+    let op = InstanceMigrate { mode, ignore_ipolicy, ..InstanceMigrate::new(old.name.clone()) };
+    let mut plan = super::check(&op, state, facts, old, target)?;
+    plan.spec.disks = new.volumes(target.uuid);
+    for (from, to) in old.disks.iter().zip(&new.disks) {
+        let place = plan.spec.places.remove(&from.uuid.0);
+        plan.spec.places.extend(place.map(|place| (to.uuid.0, place)));
+    }
+    Ok(plan)
+}
+
+/// The steps from when the copies exist until the guest has left the originals. `give` changes the
+/// configuration.
+pub(crate) fn steps(
+    plan: &Migration,
+    new: &Instance,
+    give: Step,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let Migration { instance, source, target, spec, .. } = plan;
+    let (copies, mut script) = (Copies { old: instance, new }, Script::saying(plan.notes.clone()));
+    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    prepare(plan, &mut script);
+    let to = Receiver { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
+    script.add_all(copies.run(Some(&to), done).into_iter().filter(|_| is_needed(instance)));
+    send_memory(plan, &mut script, done);
+    if is_needed(instance) {
+        script.add(Step::new("check that the guest has arrived", copies.call(CopyStage::Arrive)));
+    }
+    script.add(give);
+    let name = format!("resume instance {} on node {}", instance.name, target.name);
+    let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
+    let has_failed = done.iter().any(|it| it.step.act == arrives && it.has_failed());
+    script.add(Step::new(name, arrives.clone()).may_fail());
+    script.add(stop_old(instance, source.uuid, instance.run_epoch));
+    if has_failed {
+        // The job ends here with the failure, unless it has passed. So the originals stay.
+        let originals: Vec<_> = instance.disks.iter().map(|it| it.location.to_string()).collect();
+        script.say(format!(
+            " - WARNING: The instance is on node {} now, with all its data. If its guest does not \
+             continue, start it there, and remove the originals from node {}: {}",
+            target.name,
+            source.name,
+            originals.join(", ")
+        ));
+        script.add(Step::new("resume the instance again", arrives));
+    }
+    script.steps
+}

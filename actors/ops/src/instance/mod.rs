@@ -1,0 +1,44 @@
+//! Units on instances.
+
+mod batch_create;
+mod change_group;
+pub(crate) mod checks;
+mod console;
+pub(crate) mod create;
+pub(crate) mod disks;
+mod failover;
+mod info;
+mod list_fields;
+#[cfg(test)]
+mod memory_tests;
+mod migrate;
+mod modify;
+mod r#move;
+mod reboot;
+mod reinstall;
+mod relocate;
+mod remove;
+mod rename;
+mod shutdown;
+mod snapshots;
+mod startup;
+
+pub(super) use checks::osparams::OS_IMAGE;
+pub(crate) use checks::policy::{check_networks, newly_violating};
+pub(crate) use snapshots::check_not_reverting;
+
+pub(super) use self::create::check_disk;
+pub(super) use crate::steps::growth::check_finished;
+
+/// Nobody has started or changed it since it had this serial.
+pub(super) fn check_serial(
+    instance: &gantry_model::config::Instance,
+    serial: Option<u64>,
+) -> Result<(), gantry_model::errors::Fault> {
+    match serial.is_none_or(|serial| serial == instance.serial.0) {
+        true => Ok(()),
+        false => {
+            Err(super::wrong_state(format!("instance {} has changed meanwhile", instance.name)))
+        }
+    }
+}

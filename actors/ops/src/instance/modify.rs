@@ -1,0 +1,389 @@
+//! OP_INSTANCE_SET_PARAMS (rows O48, X122).
+//!
+//! New disks are created before the configuration names them, and old ones are removed after it has
+//! forgotten them. A running guest gets its devices at once, and all else at its next start.
+
+mod balloon;
+mod convert;
+mod devices;
+mod disks;
+mod hotplug;
+mod new_primary;
+mod values;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT, ParameterChange};
+use gantry_model::rpc::calls::CopyStage;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::balloon::step as balloon_step;
+use super::checks::nics::{address_locks, keeping, network_locks};
+use super::checks::osparams::check_new_image;
+use super::checks::policy::check_change;
+use super::create::{create_disk, create_replica, wipe_disks, wipe_padding};
+use crate::steps::disk_sizes::{allocated, allocated_disk, reads_as_zeros};
+use crate::steps::live_copy::Copies;
+use crate::steps::mirror::{Replicas, discard};
+use crate::steps::{guest, links};
+use crate::{
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, last_stage, log_entry, node, os,
+    wrong_input,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    /// The old primary node.
+    node: Node,
+    /// Whether the cluster wipes new disks.
+    wipes: bool,
+    /// Names and values of what changes, as the command prints them.
+    changes: Vec<(String, String)>,
+    /// The devices and parameters that change, such as `nic/0` and `be/vcpus`.
+    touched: Vec<String>,
+    /// The disks that leave the instance and keep their data.
+    detached: Vec<DetachedDisk>,
+    /// The new disks that exist already.
+    attached: Vec<DiskUuid>,
+    /// Lets the OS check its parameters.
+    verify: Option<Step>,
+    /// What happens to existing disks before new ones are created.
+    before: Vec<Step>,
+    /// What fills the new disks.
+    copies: Vec<Step>,
+    /// Whether the running guest switches to copies of its disks.
+    switches: bool,
+    /// What happens to existing disks once the configuration has changed.
+    after: Vec<Step>,
+    /// For the job's log.
+    lines: Vec<String>,
+    /// Whether there is a guest.
+    runs: bool,
+    /// The virtual CPUs of that guest. The configuration may be ahead of them.
+    running_vcpus: u32,
+    /// The memory that it uses.
+    running_memory: MiB,
+    /// Whether its devices are changed.
+    hotplugs: bool,
+    plugs: Vec<hotplug::Plug>,
+}
+
+impl Plan {
+    /// Adds a line to the answer, with Ganeti's label.
+    fn show(&mut self, label: impl ToString, value: impl ToString) {
+        self.changes.push((label.to_string(), value.to_string()));
+    }
+
+    /// The same for a parameter, whose label is its name.
+    fn note(&mut self, name: impl ToString, value: impl ToString) {
+        self.touched.push(name.to_string());
+        self.show(name, value);
+    }
+
+    /// Whether a running guest differs from one that is started afterwards.
+    fn changes_guest(&self) -> bool {
+        Hardware::of(&self.old) != Hardware::of(&self.new)
+            || (self.hotplugs && (self.touches("be/vcpus") || self.touches("be/maxmem")))
+    }
+
+    fn touches(&self, name: &str) -> bool {
+        self.touched.iter().any(|it| it == name)
+    }
+
+    fn created(&self) -> impl Iterator<Item = &Disk> {
+        only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
+    }
+
+    /// The disks that are created or converted.
+    fn changed(&self) -> impl Iterator<Item = &Disk> {
+        let is_old = |disk: &Disk| {
+            self.old.disks.iter().any(|it| (it.uuid, it.template()) == (disk.uuid, disk.template()))
+        };
+        self.new.disks.iter().filter(move |it| !is_old(it) && !self.attached.contains(&it.uuid))
+    }
+
+    fn deleted(&self) -> impl Iterator<Item = &Disk> {
+        let is_kept = |disk: &Disk| self.detached.iter().any(|it| it.disk.uuid == disk.uuid);
+        only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
+    }
+}
+
+/// Turns a refusal by the node into a warning if the change is forced, or the node is offline.
+fn unless_forced(
+    op: &InstanceSetParams,
+    node: &Node,
+    checked: Result<(), Fault>,
+) -> Result<Option<String>, Fault> {
+    match checked {
+        Ok(()) => Ok(None),
+        Err(fault) if op.force || node.offline => {
+            Ok(Some(format!(" - WARNING: {}", fault.one_line())))
+        }
+        Err(fault) => {
+            let message = format!("{}; --force makes the change anyway", fault.message);
+            Err(Fault { message, ..fault })
+        }
+    }
+}
+
+/// Whether there is something for the OS to check. A parameter can always be removed.
+fn sets_os(op: &InstanceSetParams) -> bool {
+    op.os_name.is_some()
+        || op.osparams.iter().flatten().any(|(_, value)| value != PARAMETER_DEFAULT)
+        || op.osparams_private.clone().without_value(PARAMETER_DEFAULT).names().next().is_some()
+}
+
+/// The disks that only the first instance has.
+fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+    one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
+}
+
+impl LogicalUnit for InstanceSetParams {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.changes_nothing() {
+            return Err(wrong_input("No changes submitted"));
+        }
+        if self.pnode.is_some() && !(Self { pnode: None, ..self.clone() }).changes_nothing() {
+            return Err(wrong_input("pnode: a new primary node must be the only change"));
+        }
+        self.osparams.as_ref().map_or(Ok(()), check_new_image)?;
+        devices::check_arguments(self)?;
+        convert::check_arguments(self)?;
+        disks::check_arguments(self)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if stage == 0 {
+            let own = (LockName::instance(&instance.name), LockMode::Exclusive);
+            return Ok(first_stage(disks::lock(self).into_iter().chain([own])));
+        }
+        let target = self.pnode.as_ref().or(self.remote_node.as_ref());
+        let target = target.map(|name| node::find(state, name)).transpose()?;
+        let nodes = guest::node_locks(instance.nodes().chain(target.map(|node| node.uuid)));
+        let own =
+            instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
+        let own = own.map(|network| (LockName::network(network), LockMode::Exclusive));
+        let named = network_locks(state, self.nics.iter().map(|change| &change.values));
+        let talks =
+            super::checks::communication::lock(state, self.instance_communication.is_some());
+        Ok(last_stage(nodes.chain(own).chain(named).chain(talks)))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = disks::queries(self, state, instance)?;
+        queries.extend(convert::queries(self, state)?);
+        if self.offline == Some(true) {
+            queries.extend(guest::elsewhere_queries(state, instance));
+        }
+        queries.extend(new_primary::queries(self, state, instance)?);
+        if !guest::primary_even_if_offline(state, instance)?.offline {
+            queries.extend(
+                [FactQuery::Node, guest::guest_query(instance)].map(|q| (instance.primary, q)),
+            );
+            queries.extend(sets_os(self).then_some((instance.primary, FactQuery::OsDefinitions)));
+        }
+        Ok(queries)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let plan = changed(self, state, facts).ok();
+        let plan = plan.filter(|plan| plan.changes_guest() && !plan.node.offline);
+        let query = plan.and_then(|plan| {
+            let spec = guest::spec(state, &plan.new, state.next_epoch(&plan.old)).ok()?;
+            // New disks do not exist yet.
+            Some((
+                plan.node.uuid,
+                Question::can_run(GuestSpec { disks: Vec::new(), ..spec }).into(),
+            ))
+        });
+        query.into_iter().collect()
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let mut plan = changed(self, state, facts)?;
+        super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
+        crate::steps::exclusive::check(state, plan.new.nodes(), plan.changed())?;
+        if sets_os(self) {
+            // A variant that was forced once stays accepted.
+            let force_variant = self.force_variant || self.os_name.is_none();
+            let checked = os::check_change((state, facts), (&plan.new, &plan.node), force_variant);
+            let checked = checked.map(|verify| plan.verify = verify.filter(|_| !self.force));
+            plan.lines.extend(unless_forced(self, &plan.node, checked)?);
+        }
+        if !plan.changes_guest() {
+            return Ok(plan);
+        }
+        let defaults = guest::defaults(state, plan.old.primary)?;
+        plan.lines.extend(check_change(defaults, (&plan.old, &plan.new), self.ignore_ipolicy)?);
+        plan.lines.extend(unless_forced(self, &plan.node, check_on_node(&plan, state, facts))?);
+        if plan.hotplugs {
+            plan.plugs = hotplug::plugs(&plan, state)?;
+        }
+        plan.lines.extend(balloon::below_minimum(self, &plan, state));
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-modify", state, &self.instance_name)
+    }
+
+    /// As in Ganeti, scripts see the new values both before and after.
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let env = HookEnv::of_instance(states.before, &plan.new);
+        self.disk_template.into_iter().fold(env, |env, it| env.set("NEW_DISK_TEMPLATE", it))
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, node, .. } = plan;
+        let mut steps = Vec::from_iter(plan.verify.clone());
+        steps.extend(links::reserve(new, plan.changed(), Some(old)));
+        steps.extend(plan.before.iter().cloned());
+        for disk in plan.created() {
+            steps.push(create_disk(new, node, disk));
+            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+        }
+        if plan.wipes && self.disk_template.is_none() {
+            let dirty = plan.created().filter(|disk| !reads_as_zeros(disk, done));
+            let dirty: Vec<_> =
+                dirty.map(|disk| new.volume(&allocated_disk(disk, done), node.uuid)).collect();
+            let wipes = wipe_disks(dirty.iter().cloned(), node);
+            steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
+        } else if plan.wipes && plan.created().next().is_some() {
+            steps.extend(Replicas::of(new, node.uuid).written(wipe_padding(new, done)));
+        }
+        steps.extend(plan.copies.iter().cloned());
+        let live = plan.switches.then_some(Copies { old, new });
+        steps.extend(live.iter().flat_map(|copies| copies.run(None, done)));
+        if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
+            let replicas = plan.changed().map(|disk| new.volume(disk, secondary)).collect();
+            steps.extend(Replicas::among(replicas, secondary).await_copy(new, done));
+        }
+        steps.extend(hotplug::steps_before(plan));
+        steps.extend(live.map(|it| Step::new("pause the guest", it.call(CopyStage::Hold))));
+        let record =
+            Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan, done)));
+        steps.push(record.says_if(log_entry(&plan.lines)).settles());
+        steps.extend(
+            live.map(|it| Step::new("switch to the new disks", it.call(CopyStage::Switch))),
+        );
+        steps.extend(hotplug::steps_after(plan, done));
+        steps.extend(plan.after.iter().cloned());
+        for disk in plan.deleted() {
+            steps.extend(old.nodes().map(|node| discard("disk", node, old.volume(disk, node))));
+        }
+        steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
+        let addresses = address_locks(self.nics.iter().map(|change| &change.values));
+        keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let pending = Some(hotplug::pending(plan, done)).filter(|all| plan.runs && !all.is_empty());
+        let pending = pending.map(|names| ParameterChange::needing_restart(&names.join(",")));
+        Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
+    }
+}
+
+/// The instance with all changes.
+fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+    let (cluster, old) = (guest::cluster(state)?, guest::find(state, &op.instance_name)?.as_ref());
+    let node = guest::primary_even_if_offline(state, old)?;
+    let report = guest::running(facts, old, node).ok().flatten();
+    let runs = report.is_some_and(|report| !report.state.is_over());
+    let mut plan = Plan {
+        old: old.clone(),
+        new: old.clone(),
+        node: node.as_ref().clone(),
+        runs,
+        running_vcpus: report.map_or(0, |it| it.vcpus),
+        running_memory: report.map_or(MiB(0), |it| it.memory),
+        hotplugs: runs && op.hotplug && old.hypervisor().has_hotplug(),
+        plugs: Vec::new(),
+        wipes: cluster.settings.prealloc_wipe_disks,
+        changes: Vec::new(),
+        touched: Vec::new(),
+        detached: Vec::new(),
+        attached: Vec::new(),
+        verify: None,
+        before: Vec::new(),
+        copies: Vec::new(),
+        switches: false,
+        after: Vec::new(),
+        lines: Vec::new(),
+    };
+    new_primary::change(op, state, facts, &mut plan)?;
+    disks::change(op, state, facts, &mut plan)?;
+    convert::change(op, state, facts, &mut plan)?;
+    links::wire(state, facts, &mut plan.new)?;
+    devices::change_nics(op, state, facts, &mut plan)?;
+    values::change(op, cluster, &mut plan)?;
+    // A guest can be started without marking its instance as up.
+    if op.offline == Some(true) && !node.offline {
+        guest::check_stopped(state, facts, old, "change to offline")?;
+    }
+    balloon::change(op, state, facts, &mut plan)?;
+    Ok(plan)
+}
+
+/// The node can start the changed guest, and has the memory that is promised to it.
+fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
+    guest::primary(state, &plan.old)?;
+    // New ids depend on the time, so the node was asked about a guest with others.
+    let asked = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
+    given(asked.map(|(_, _, answer)| answer), &plan.node)?;
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
+    let (old, new) = (old?, new?);
+    if plan.new.admin_state == AdminState::Up && new.memory > old.memory {
+        guest::has_memory(state, facts, &plan.node, &new)?;
+    }
+    Ok(())
+}
+
+fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
+    let Plan { old, new, .. } = plan;
+    let os = |it: &Instance| InstanceChange::Os {
+        os: it.os.clone(),
+        osparams: it.osparams.clone(),
+        osparams_private: it.osparams_private.clone(),
+    };
+    let (primary, epoch, stopped) = (new.primary, new.run_epoch, !plan.node.offline);
+    let changes = [
+        // Also if nothing differs, so that the serial is always checked.
+        Some(InstanceChange::Hardware(Box::new(Hardware::of(&allocated(new, done))))),
+        Some(os(new)).filter(|change| *change != os(old)),
+        (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
+        (primary != old.primary).then_some(InstanceChange::Move {
+            primary,
+            secondary: None,
+            epoch,
+            stopped,
+        }),
+    ];
+    let mut expected = Some(old.serial);
+    let delta = |change| ConfigDelta::InstanceChange {
+        instance: old.uuid,
+        expected: expected.take(),
+        change,
+    };
+    let detached = plan.detached.iter().map(|it| ConfigDelta::DiskDetach(Box::new(it.clone())));
+    let attached = plan.attached.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
+    // The ports of a disk are given up before its next owner takes them.
+    attached.chain(changes.into_iter().flatten().map(delta)).chain(detached).collect()
+}
+
+#[cfg(test)]
+mod tests;

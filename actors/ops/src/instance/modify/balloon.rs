@@ -1,0 +1,74 @@
+//! The memory that a running guest uses (rows S70, S71).
+
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::rpc::calls::{Hotplug, InstanceHotplug};
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::MiB;
+
+use super::Plan;
+use crate::steps::guest;
+use crate::{need, wrong_input, wrong_state};
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let Some(wanted) = op.runtime_mem else { return Ok(()) };
+    let node = guest::primary(state, &plan.old)?;
+    let report = guest::running(facts, &plan.old, node)?.filter(|_| plan.runs);
+    let used = report.map(|report| report.memory).ok_or_else(|| {
+        let name = &plan.old.name;
+        wrong_state(format!(
+            "Instance {name} is not running; -B sets its memory for the next start"
+        ))
+    })?;
+    let spec = guest::spec(state, &plan.new, plan.new.run_epoch)?;
+    let (least, most) = (memory::least(state, &plan.new), spec.memory);
+    if wanted.0 == 0 || wanted > most || (wanted < least && !op.force) {
+        return Err(wrong_input(format!(
+            "runtime_mem: instance {} must have between {least} (minmem) and {most} (maxmem), not \
+             {wanted}",
+            plan.old.name
+        )));
+    }
+    if wanted > used && !op.force {
+        // Asked for more than any promise, so that its own does not count and others keep theirs.
+        let info = need(facts, node, &Question::node())?;
+        let room = memory::free_for(state, node.uuid, info, (plan.old.uuid, MiB(u64::MAX)));
+        if wanted > room {
+            let text = format!("node {} only has {room} for instance {}", node.name, plan.old.name);
+            return Err(Fault::new(FaultCode::InsufficientResources, text));
+        }
+    }
+    plan.show("runtime_memory", wanted.0);
+    Ok(())
+}
+
+/// A warning if a guest that was shrunk stays below its new `minmem`.
+pub(super) fn below_minimum(
+    op: &InstanceSetParams,
+    plan: &Plan,
+    state: &ClusterState,
+) -> Option<String> {
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch).ok());
+    let given_up = old?.memory.0.saturating_sub(plan.running_memory.0);
+    let (has, least) = (new?.memory.0.saturating_sub(given_up), memory::least(state, &plan.new));
+    let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
+    (matters && given_up > 0 && has < least.0).then(|| {
+        format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", least.0)
+    })
+}
+
+/// The step that changes the memory which the guest uses on its primary node.
+pub(crate) fn step(instance: &Instance, memory: MiB) -> Step {
+    let (hypervisor, change) = (instance.hypervisor(), Hotplug::Balloon(memory));
+    let call = InstanceHotplug { instance: instance.uuid, hypervisor, change };
+    Step::new(format!("set the guest's memory to {memory}"), Act::call(instance.primary, call))
+}

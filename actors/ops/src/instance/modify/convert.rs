@@ -1,0 +1,242 @@
+//! Another disk template for an instance (rows I14, D93, D120, S110 to S112).
+//!
+//! Between `plain` and `drbd` the volume of a stopped instance stays where it is, and only gains or
+//! loses its replica. Any other conversion copies to new disks, and removes the old ones last.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step};
+
+use super::Plan;
+use crate::instance::create::{check_disk, check_enabled, create_replica, wipe_parts};
+use crate::instance::disks::activate::steps_on;
+use crate::instance::disks::replace::KEEPS_REPLICAS;
+use crate::steps::disk_sizes::size_of_copy;
+use crate::steps::growth::check_finished;
+use crate::steps::links::Space;
+use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::{disk_sizes, guest, links, replica_checks};
+use crate::{node, wrong_input};
+
+pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
+    let problem = match op.disk_template {
+        Some(DiskTemplate::Diskless) => "disk_template: remove the disks to make it diskless",
+        Some(_) if !op.disks.is_empty() => "disk_template: change the disks in another command",
+        Some(template) if template.is_mirrored() && op.remote_node.is_none() => {
+            "remote_node: a mirrored template needs a secondary node; name it with -n"
+        }
+        template
+            if op.remote_node.is_some() && !template.is_some_and(DiskTemplate::is_mirrored) =>
+        {
+            "remote_node: only a conversion to a mirrored template takes a node"
+        }
+        _ => return Ok(()),
+    };
+    Err(wrong_input(problem))
+}
+
+fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
+    let is_stopped = old.admin_state != AdminState::Up;
+    is_stopped && old.disk_template.features().in_place_conversion == Some(new)
+}
+
+/// Whether the guest runs, and its hypervisor can copy the disks meanwhile.
+fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
+    let keeps_device =
+        plan.old.disk_template.features().live_conversion && new.features().live_conversion;
+    let can_copy = plan.old.hypervisor() == HypervisorKind::Kvm && keeps_device;
+    plan.runs && plan.old.admin_state == AdminState::Up && can_copy
+}
+
+/// The instance with disks of the new template, whose ids and sizes are still the old ones.
+fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instance>, Fault> {
+    let Some(template) = op.disk_template else { return Ok(None) };
+    let old = guest::find(state, &op.instance_name)?;
+    let defaults = guest::defaults(state, old.primary)?;
+    check_enabled(template, defaults.cluster)?;
+    let holds_data = |it: DiskTemplate| it.rules().kind != DiskKind::Record;
+    if old.disks.is_empty() || template == old.disk_template {
+        return Err(wrong_input(format!(
+            "instance {} has template {}",
+            old.name, old.disk_template
+        )));
+    } else if holds_data(template) != holds_data(old.disk_template) {
+        return Err(wrong_input("fake disks hold no data, and convert only to each other"));
+    }
+    let secondary = op.remote_node.as_ref().map(|name| node::find(state, name)).transpose()?;
+    if let Some(node) = secondary {
+        check_usable(node)?;
+        if node.uuid == old.primary {
+            return Err(wrong_input("The secondary node cannot be the primary node"));
+        }
+    }
+    let (disk_template, secondary) = (template, secondary.map(|node| node.uuid));
+    let mut new = Instance { disk_template, secondary, ..Instance::clone(old) };
+    for disk in &mut new.disks {
+        disk.location = locate((op, state), (old, disk), template)?;
+    }
+    Ok(Some(new))
+}
+
+fn locate(
+    (op, state): (&InstanceSetParams, &ClusterState),
+    (old, disk): (&Instance, &Disk),
+    template: DiskTemplate,
+) -> Result<DiskLocation, Fault> {
+    let defaults = guest::defaults(state, old.primary)?;
+    let own = old.disks.get(disk.index as usize).map(|it| it.location.logical_volumes());
+    let kept = own.and_then(|all| all.first().copied()).filter(|_| is_in_place(old, template));
+    let pool = kept.map_or((template.rules().pool)(defaults.cluster), |(group, _)| group);
+    let (uuid, index, instance) = (disk.uuid, disk.index, &old.name);
+    let request = DiskRequest {
+        size: disk.size,
+        ext_params: op.ext_params.clone(),
+        ..DiskRequest::default()
+    };
+    check_disk(template, index as usize, &request)?;
+    let ext_params = &op.ext_params;
+    let new = NewDisk { uuid, index, instance, pool, directory: None, ext_params, defaults };
+    let mut location = (template.rules().locate)(&new);
+    if let Some((_, name)) = kept {
+        location.rename_data_volume(name);
+    }
+    Ok(location)
+}
+
+/// What the new disks are made of. In place, that is the whole volume under a replica.
+fn sources(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
+    let source =
+        |volume: Volume| volume.data_volume().filter(|_| is_in_place(old, new)).unwrap_or(volume);
+    old.volumes(old.primary).into_iter().map(source).collect()
+}
+
+/// The nodes on which whole disks are created.
+fn creating(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
+    new.nodes().skip(usize::from(is_in_place(old, new.disk_template)))
+}
+
+pub(super) fn queries(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let Some(new) = outline(op, state)? else { return Ok(Vec::new()) };
+    let old = guest::find(state, &op.instance_name)?;
+    let primary = guest::primary(state, old)?.uuid;
+    let sizes = sources(old, new.disk_template)
+        .into_iter()
+        .map(|it| (primary, Question::disk_room(it).into()));
+    let sizes =
+        sizes.chain(disk_sizes::queries(old).into_iter().filter(|_| old.secondary.is_some()));
+    let space = Space::of(&new.disks);
+    let rooms = creating(old, &new).flat_map(|node| space.queries(node));
+    Ok(guest::elsewhere_queries(state, old)
+        .chain(sizes)
+        .chain(rooms)
+        .chain(replica_checks::queries(state, old))
+        .collect())
+}
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let Some(mut new) = outline(op, state)? else { return Ok(()) };
+    plan.switches = is_live(plan, new.disk_template);
+    match plan.switches {
+        true => guest::not_elsewhere(state, facts, &plan.old, None)?,
+        false => guest::check_stopped(state, facts, &plan.old, "change its disk template")?,
+    }
+    check_finished(&plan.old)?;
+    if let Some(secondary) = guest::online_secondary(state, &plan.old) {
+        for disk in &plan.old.disks {
+            replica_checks::check_expendable(state, facts, &plan.old, disk, secondary.uuid)?;
+        }
+    }
+    // LVM rounds up, and the guest may have used all that it was given.
+    for (disk, volume) in new.disks.iter_mut().zip(sources(&plan.old, new.disk_template)) {
+        disk.size = size_of_copy(facts, &plan.node, volume)?;
+    }
+    let space = Space::of(&new.disks);
+    let mut nodes = creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node));
+    nodes.try_for_each(|node| space.check(facts, node))?;
+    if is_in_place(&plan.old, new.disk_template) {
+        links::wire(state, facts, &mut new)?;
+        in_place(state, &disk_sizes::measured(facts, &plan.node, &plan.old)?, &new, plan);
+    } else {
+        guest::secondary(state, &plan.old)?;
+        for disk in &mut new.disks {
+            disk.origin = Some(disk.lasting_id());
+            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.location = locate((op, state), (&plan.old, disk), new.disk_template)?;
+        }
+        links::wire(state, facts, &mut new)?;
+        by_copy(&new, plan);
+    }
+    plan.show("disk_template", new.disk_template);
+    plan.new = Instance { disks: new.disks, ..plan.new.clone() };
+    (plan.new.disk_template, plan.new.secondary) = (new.disk_template, new.secondary);
+    Ok(())
+}
+
+/// The primary replicas are current, which they can only know together with the secondary ones.
+fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
+    let other = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
+    let checks = Replicas::of(old, old.primary).change(&ReplicaChange::Verify);
+    other.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
+}
+
+/// `used` has the sizes that the guest has seen.
+fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Plan) {
+    let old = &plan.old;
+    let other = guest::online_secondary(state, old).map(|node| node.uuid);
+    plan.before.extend(check_source(old, other));
+    // This fails while somebody has a disk mounted.
+    plan.before.extend(steps_on(old, old.primary, false));
+    if let Some(secondary) = new.secondary {
+        let adopt = ReplicaChange::Adopt { owner: old.name.clone() };
+        plan.before.extend(Replicas::of(new, new.primary).change(&adopt));
+        plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
+        return;
+    }
+    // The guest gets the padding that DRBD has kept from it.
+    for (disk, volume) in used.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes) {
+        plan.before.extend(wipe_parts(&volume, disk.size, new.primary));
+    }
+    if let Some(other) = other {
+        let replicas = old.volumes(other).into_iter();
+        plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
+    } else {
+        plan.lines.push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
+    }
+    // Last, because its failure ends the job.
+    plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
+}
+
+fn by_copy(new: &Instance, plan: &mut Plan) {
+    let (old, node) = (&plan.old, plan.old.primary);
+
+    if plan.switches {
+        return;
+    }
+    plan.before.extend(check_source(old, old.secondary));
+    plan.before.extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
+    if new.disk_template.rules().kind == DiskKind::Record {
+        return;
+    }
+    for (from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {
+        let (index, template) = (disk.index, new.disk_template);
+
+        let copy =
+            Step::new(format!("copy disk {index}"), Act::call(node, DiskCopy { disk, from }));
+        plan.copies.push(copy.says(format!("* copying disk {index} to template {template}")));
+    }
+}

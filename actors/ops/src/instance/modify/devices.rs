@@ -1,0 +1,139 @@
+//! What changes of disks and interfaces share, and those of interfaces (row O117).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{DISKS_MAX, NICS_MAX, Nic};
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, InstanceSetParams, NicRequest};
+use gantry_model::rpc::facts::Facts;
+use uuid::Uuid;
+
+use super::Plan;
+use crate::instance::checks::communication;
+use crate::instance::checks::nics::{Wiring, check_request, of_nic};
+use crate::steps::guest;
+use crate::wrong_input;
+
+/// Most changes of each kind of device in one opcode: enough to replace all of them.
+const CHANGES_MAX: usize = 2 * DISKS_MAX as usize;
+
+pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
+    check_changes("nics", &op.nics)?;
+    check_changes("disks", &op.disks)?;
+    for change in &op.nics {
+        if matches!(change.action, DeviceAction::Attach | DeviceAction::Detach) {
+            return Err(wrong_input("nics: only disks can be attached and detached"));
+        }
+        check_request(&change.values).map_err(|fault| of_nic(&change.device, fault))?;
+    }
+    Ok(())
+}
+
+fn check_changes<V: Default + PartialEq>(
+    field: &str,
+    all: &[DeviceChange<V>],
+) -> Result<(), Fault> {
+    use DeviceAction::{Add, Attach, Detach, Modify, Remove};
+    if all.len() > CHANGES_MAX {
+        return Err(wrong_input(format!("{field}: at most {CHANGES_MAX} changes at once")));
+    }
+    for DeviceChange { action, device, values } in all {
+        let problem = match (action, device, *values == V::default()) {
+            (Add | Attach, DeviceRef::Name(_), _) => "a new device needs an index, not a name",
+            (Modify, _, true) => "nothing to change was given",
+            (Remove | Detach, _, false) => "a removal takes no values",
+            _ => continue,
+        };
+        return Err(wrong_input(format!("{field}: {device}: {problem}")));
+    }
+    Ok(())
+}
+
+/// The place in a list of devices, which are given by their names and ids, that a change means.
+pub(super) fn position<V>(
+    kind: &str,
+    change: &DeviceChange<V>,
+    devices: &[(Option<&String>, Uuid)],
+) -> Result<usize, Fault> {
+    let adds = matches!(change.action, DeviceAction::Add | DeviceAction::Attach);
+    let n_places = devices.len() + usize::from(adds);
+    let found = match &change.device {
+        DeviceRef::Index(-1) => n_places.checked_sub(1),
+        DeviceRef::Index(index) => usize::try_from(*index).ok().filter(|index| *index < n_places),
+        DeviceRef::Name(wanted) => {
+            devices.iter().position(|(name, id)| *name == Some(wanted) || id.to_string() == *wanted)
+        }
+    };
+    found.ok_or_else(|| match (&change.device, devices.len()) {
+        (_, 0) if !adds => wrong_input(format!("the instance has no {kind}s")),
+        (device, n_devices) => wrong_input(format!(
+            "the instance has no {kind} {device}; number of {kind}s: {n_devices}"
+        )),
+    })
+}
+
+pub(super) fn change_nics(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let defaults = guest::defaults(state, plan.old.primary)?;
+    let (instance, conflicts_check) = (Some(plan.old.uuid), op.conflicts_check);
+    let wiring = Wiring { state, facts, defaults, instance, conflicts_check };
+    let talks = op.instance_communication.map(|it| communication::change(state, &plan.old, it));
+    let talks = talks.transpose()?.flatten();
+    if plan.runs && talks.as_ref().is_some_and(|it| it.action == DeviceAction::Add) {
+        plan.lines.push(" - INFO: The metadata service answers after the next start".to_owned());
+    }
+    for (number, change) in op.nics.iter().chain(&talks).enumerate() {
+        let nics = &mut plan.new.nics;
+        let known: Vec<_> = nics.iter().map(|nic| (nic.name.as_ref(), nic.uuid.0)).collect();
+        let at = position("interface", change, &known)?;
+        let old = (change.action != DeviceAction::Add).then(|| nics.remove(at));
+        plan.touched.push(format!("nic/{at}"));
+        if change.action == DeviceAction::Remove {
+            plan.show(format!("NIC/{at}"), "remove");
+            continue;
+        }
+        let nic = wiring.nic((number, &change.values), old.as_ref(), &plan.new.nics);
+        let nic = nic.map_err(|fault| of_nic(at, fault))?;
+        let params = defaults.nic_parameters(&nic);
+        let network = nic.network.and_then(|id| state.name_of(id.0));
+        let values = [
+            ("mac", nic.mac.clone()),
+            ("ip", or_none(nic.ip)),
+            ("mode", params.mode.to_string()),
+            ("link", params.link),
+            ("network", or_none(network)),
+        ];
+        if old.is_none() {
+            let values = values.map(|(key, value)| format!("{key}={value}"));
+            plan.show(format!("nic.{at}"), format!("add:{}", values.join(",")));
+        } else {
+            let all = values.into_iter().chain(other_values(&nic, params.vlan));
+            for (key, value) in all.filter(|(key, _)| is_given(&change.values, key)) {
+                plan.show(format!("nic.{key}/{at}"), value);
+            }
+        }
+        plan.new.nics.insert(at, nic);
+    }
+    match plan.new.nics.len() {
+        n_nics if n_nics > NICS_MAX => {
+            Err(wrong_input(format!("{n_nics} interfaces, at most {NICS_MAX}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// As Ganeti prints a missing value.
+pub(super) fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or("None".to_owned(), |value| value.to_string())
+}
+
+fn other_values(nic: &Nic, vlan: String) -> [(&'static str, String); 2] {
+    [("name", or_none(nic.name.as_ref())), ("vlan", vlan)]
+}
+
+fn is_given(values: &NicRequest, key: &str) -> bool {
+    serde_json::json!(values).get(key).is_some()
+}

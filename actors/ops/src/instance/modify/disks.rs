@@ -1,0 +1,337 @@
+//! Adding, changing, removing, attaching and detaching disks (row O117).
+//!
+//! All disks of an instance have one template. It becomes diskless when its last disk leaves, and
+//! then takes the template of the next one that it gets.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::{
+    AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
+};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::{DEVICE_NAME, is_device_name};
+use gantry_model::opcodes::{
+    DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,
+};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::units::MiB;
+
+use super::devices::{or_none, position};
+use super::{Plan, only_in};
+use crate::instance::checks::nics::device_name;
+use crate::instance::create::{check_disk, check_enabled};
+use crate::instance::rename::give_to;
+use crate::steps::guest;
+use crate::{need, some_names, wrong_input, wrong_state};
+
+pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
+    let has = |action| op.disks.iter().any(|change| change.action == action);
+    if has(DeviceAction::Attach) && (has(DeviceAction::Remove) || has(DeviceAction::Detach)) {
+        return Err(wrong_input("disks: attach them in one command, and remove them in another"));
+    }
+    for DeviceChange { action, values, .. } in &op.disks {
+        let DiskValues { size, mode, name, vg, metavg, spindles, dev_type, uuid } = values;
+        let is_for_lvm = vg.is_some() || metavg.is_some() || spindles.is_some();
+        let is_for_new = size.is_some() || is_for_lvm || dev_type.is_some();
+        let problem = match action {
+            DeviceAction::Add if size.is_none() => "a new disk needs a size".to_owned(),
+            DeviceAction::Attach
+                if is_for_new || mode.is_some() || name.is_some() == uuid.is_some() =>
+            {
+                "attach takes either name= or uuid=, and nothing else".to_owned()
+            }
+            DeviceAction::Add | DeviceAction::Modify if uuid.is_some() => {
+                "uuid= only selects a disk to attach".to_owned()
+            }
+            DeviceAction::Modify if is_for_new => {
+                "only mode and name can change; `gnt-instance grow-disk` changes the size"
+                    .to_owned()
+            }
+            _ if name.as_ref().is_some_and(|name| !is_device_name(name)) => {
+                format!("the name is not {DEVICE_NAME}")
+            }
+            _ => continue,
+        };
+        return Err(wrong_input(format!("disks: {problem}")));
+    }
+    Ok(())
+}
+
+/// One job attaches at a time, so the disk that it has found stays as it is.
+pub(super) fn lock(op: &InstanceSetParams) -> Option<(LockName, LockMode)> {
+    let attaches = op.disks.iter().any(|change| change.action == DeviceAction::Attach);
+    attaches.then(|| (LockName::detached_disks(), LockMode::Exclusive))
+}
+
+/// The template of the disks that the opcode creates.
+fn new_template(op: &InstanceSetParams, instance: &Instance, cluster: &Cluster) -> DiskTemplate {
+    let fits = |it: &DiskTemplate| *it != DiskTemplate::Diskless && !it.is_mirrored();
+    let default = || cluster.enabled_disk_templates.iter().copied().find(fits);
+    let named = op.disks.iter().find_map(|change| change.values.dev_type);
+    let own = instance.disks.first().map(Disk::template);
+    named.or(own).or_else(default).unwrap_or(DiskTemplate::Diskless)
+}
+
+fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster) -> &'a str {
+    values.vg.as_deref().unwrap_or_else(|| (template.rules().pool)(cluster))
+}
+
+/// How much the new disks take from each pool, and the question for its room. Records take nothing.
+fn needed<'a>(
+    op: &'a InstanceSetParams,
+    instance: &Instance,
+    cluster: &'a Cluster,
+) -> impl Iterator<Item = (&'a str, MiB, Question<MiB>)> + use<'a> {
+    let (mut needed, template) = (BTreeMap::new(), new_template(op, instance, cluster));
+    let takes_room = template.rules().kind != DiskKind::Record;
+    for change in op.disks.iter().filter(|it| takes_room && it.action == DeviceAction::Add) {
+        let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
+        sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
+    }
+    needed.into_iter().map(move |(pool, size)| (pool, size, Question::storage_room(template, pool)))
+}
+
+pub(super) fn queries(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    if op.disks.iter().all(|change| change.action == DeviceAction::Modify) {
+        return Ok(Vec::new());
+    }
+    guest::primary(state, instance)?;
+    guest::secondary(state, instance)?;
+    let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+    for (_, _, room) in needed(op, instance, guest::cluster(state)?) {
+        queries.extend(instance.nodes().map(|node| (node, room.clone().into())));
+    }
+    Ok(queries)
+}
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let defaults = guest::defaults(state, plan.old.primary)?;
+    let template = new_template(op, &plan.old, defaults.cluster);
+    for (number, change) in (0..).zip(&op.disks) {
+        let known: Vec<_> = plan.new.disks.iter().map(|it| (it.name.as_ref(), it.uuid.0)).collect();
+        let (at, values) = (position("disk", change, &known)?, &change.values);
+        plan.touched.push(format!("disk/{at}"));
+        let (verb, disk) = match change.action {
+            DeviceAction::Add => {
+                let uuid = DiskUuid(guest::derived(facts, "disk", number));
+                ("add", new_disk((uuid, at, template), (op, values), &plan.old, defaults)?)
+            }
+            DeviceAction::Attach => ("attach", attach(values, at, state, plan)?),
+            DeviceAction::Modify => {
+                modify(values, at, plan);
+                continue;
+            }
+            DeviceAction::Remove | DeviceAction::Detach => {
+                take_out(at, change.action == DeviceAction::Detach, plan)?;
+                continue;
+            }
+        };
+        let (size, mode) = (disk.size.0, disk.mode.as_str());
+        plan.show(format!("disk/{at}"), format!("{verb}:size={size},mode={mode}"));
+        plan.new.disks.insert(at, disk);
+    }
+    (0..).zip(&mut plan.new.disks).for_each(|(index, disk)| disk.index = index);
+    follow_template(defaults.cluster, plan)?;
+    check_disks(op, state, facts, plan)
+}
+
+fn modify(values: &DiskValues, at: usize, plan: &mut Plan) {
+    if let Some(mode) = values.mode {
+        plan.new.disks[at].mode = mode;
+        plan.show(format!("disk.mode/{at}"), mode.as_str());
+    }
+    if values.name.is_some() {
+        let name = device_name(values.name.as_ref(), None);
+        plan.show(format!("disk.name/{at}"), or_none(name.as_ref()));
+        plan.new.disks[at].name = name;
+    }
+}
+
+fn take_out(at: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
+    let (disk, old) = (plan.new.disks.remove(at), &plan.old);
+    if keeps_data {
+        if disk.growth.is_some() || old.disks.iter().all(|it| it.uuid != disk.uuid) {
+            let text = format!("disk {at} cannot be detached while it is being created or grown");
+            return Err(wrong_state(text));
+        }
+        plan.lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
+        let nodes = old.nodes().filter(|_| !disk.template().is_everywhere()).collect();
+        plan.detached.push(DetachedDisk { disk, owner: old.name.clone(), nodes });
+    }
+    plan.show(format!("disk/{at}"), if keeps_data { "detach" } else { "remove" });
+    Ok(())
+}
+
+fn attach(
+    values: &DiskValues,
+    at: usize,
+    state: &ClusterState,
+    plan: &mut Plan,
+) -> Result<Disk, Fault> {
+    let DetachedDisk { disk, owner, nodes } = find_detached(values, state)?;
+    let old = &plan.old;
+    if disk.damage.is_some() && old.admin_state == AdminState::Up {
+        let text = format!(
+            "disk {} is lost, partly restored or partly installed, so only a stopped instance can \
+             attach it",
+            disk.uuid
+        );
+        return Err(wrong_state(text));
+    }
+    if plan.attached.contains(&disk.uuid) {
+        return Err(wrong_input(format!("disk {} is attached twice", disk.uuid)));
+    }
+    let other = nodes.iter().copied().find(|node| *node != old.primary);
+    let has_other_secondary = plan.new.secondary.is_some_and(|own| Some(own) != other);
+    if !nodes.is_empty() && (!nodes.contains(&old.primary) || has_other_secondary) {
+        let names = some_names(nodes.iter().map(|it| state.name_of_node(*it))).unwrap_or_default();
+        let text = format!("the disk is on {names}, so only an instance there can attach it");
+        return Err(wrong_state(text));
+    }
+    let index = u32::try_from(at).unwrap_or(u32::MAX);
+    let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
+    // A file stays where it is: if its node died after moving it, the record would have lost it.
+    if !disk.template().is_files() {
+        plan.before.extend(give_to(old, &mut disk, (owner, &old.name)));
+    }
+    plan.attached.push(disk.uuid);
+    plan.new.secondary = plan.new.secondary.or(other);
+    Ok(disk)
+}
+
+fn find_detached<'a>(
+    values: &DiskValues,
+    state: &'a ClusterState,
+) -> Result<&'a DetachedDisk, Fault> {
+    let is_it = |it: &Disk| values.uuid.map_or(it.name == values.name, |uuid| uuid == it.uuid);
+    let found: Vec<_> = state.detached.values().filter(|it| is_it(&it.disk)).collect();
+    let wanted = values.name.clone().unwrap_or_else(|| or_none(values.uuid));
+    let (code, problem) = match found.as_slice() {
+        [one] => return Ok(one),
+        [] => (FaultCode::UnknownEntity, format!("there is no detached disk {wanted}")),
+        _ => (FaultCode::WrongInput, format!("several detached disks are named {wanted}")),
+    };
+    Err(Fault::new(code, format!("{problem}; `gnt-cluster info` lists them with their UUIDs")))
+}
+
+fn new_disk(
+    (uuid, at, template): (DiskUuid, usize, DiskTemplate),
+    (op, values): (&InstanceSetParams, &DiskValues),
+    instance: &Instance,
+    defaults: Defaults<'_>,
+) -> Result<Disk, Fault> {
+    if template == DiskTemplate::Diskless || values.dev_type.is_some_and(|it| it != template) {
+        return Err(wrong_input("disks: dev_type must be one enabled template that has disks"));
+    }
+    if template.is_mirrored() && instance.secondary.is_none() {
+        let text = format!("a disk of template {template} needs an instance with a secondary node");
+        return Err(wrong_input(text));
+    }
+    let (size, vg) = (values.size.unwrap_or_default(), values.vg.clone());
+    let mut request =
+        DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
+    (request.metavg, request.spindles) = (values.metavg.clone(), values.spindles);
+    // Unless others are given, the provider and the parameters are those of the first disk.
+    if op.ext_params.is_empty()
+        && let Some(first) = instance.disks.first()
+    {
+        request.ext_params = first.location.provider_options();
+    }
+    check_disk(template, at, &request)?;
+    let (index, pool) =
+        (u32::try_from(at).unwrap_or(u32::MAX), pool(values, template, defaults.cluster));
+    // A file goes beside the others, which may be in a directory of the instance's choice.
+    let first = instance.disks.first().map(|first| first.location.pool());
+    let below = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
+    let directory = below.and_then(|below| below.rsplitn(3, '/').nth(2));
+    let ext_params = &request.ext_params;
+    let new =
+        NewDisk { uuid, index, instance: &instance.name, pool, directory, ext_params, defaults };
+    Ok(Disk {
+        growth: None,
+        uuid,
+        instance: instance.uuid,
+        index,
+        size,
+        mode: values.mode.unwrap_or_default(),
+        name: device_name(values.name.as_ref(), None),
+        location: (template.rules().locate)(&new).with(values.metavg.as_ref(), values.spindles),
+        damage: None,
+        origin: None,
+    })
+}
+
+/// Gives the instance the template of its disks.
+fn follow_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
+    let template = plan.new.disks.first().map_or(DiskTemplate::Diskless, Disk::template);
+    if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|it| *it != template) {
+        let text =
+            format!("an instance cannot have disks of two templates: {template} and {other}");
+        return Err(wrong_input(text));
+    }
+    plan.new.secondary = plan.new.secondary.filter(|_| template.is_mirrored());
+    if template != plan.old.disk_template {
+        check_enabled(template, cluster)?;
+        plan.new.disk_template = template;
+        plan.show("disk_template", template);
+    }
+    Ok(())
+}
+
+fn check_disks(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &Plan,
+) -> Result<(), Fault> {
+    let Plan { old, new, .. } = plan;
+    if new.disks.len() > DISKS_MAX as usize {
+        return Err(wrong_input(format!("{} disks, at most {DISKS_MAX}", new.disks.len())));
+    }
+    let names: Vec<&String> = new.disks.iter().filter_map(|disk| disk.name.as_ref()).collect();
+    if let Some((_, name)) = names.iter().enumerate().find(|(at, it)| names[..*at].contains(it)) {
+        return Err(wrong_input(format!("two disks of the instance would have the name {name}")));
+    }
+    // The next start would overwrite its data.
+    let is_repurposed = |disk: &&Disk| {
+        disk.is_firmware()
+            && old.disks.iter().any(|it| it.uuid == disk.uuid && it.firmware() != disk.firmware())
+    };
+    if let Some(name) = new.disks.iter().find(is_repurposed).and_then(|disk| disk.name.as_ref()) {
+        return Err(wrong_input(format!(
+            "the name {name} is reserved for the firmware, and only a new disk can get it"
+        )));
+    }
+    match only_in(old, new).next() {
+        Some(_) if plan.hotplugs => guest::not_elsewhere(state, facts, old, None)?,
+        Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
+        None => {}
+    }
+    for (pool, needed, room) in needed(op, old, guest::cluster(state)?) {
+        for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
+            let (free, node) = (need(facts, node, &room)?, &node.name);
+            if *free < needed {
+                return Err(crate::steps::links::no_room(
+                    (old.disk_template, pool),
+                    node,
+                    needed,
+                    *free,
+                ));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! What a running guest gets at once: added, removed and rewired disks and interfaces (row Z24),
+//! and more CPUs and memory if it has room for them.
+//!
+//! A disk leaves the guest before the configuration forgets it, and the job fails if the guest
+//! keeps it. All else follows the change of the configuration; a failure there is only a warning,
+//! and the answer says that the change needs a restart.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Nic};
+use gantry_model::errors::Fault;
+use gantry_model::params::HvParams;
+use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::{Plan, only_in};
+use crate::steps::guest;
+
+/// One change of the guest.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Plug {
+    /// Such as `disk/1`: the device's place after the change, or before its removal.
+    device: String,
+    change: Hotplug,
+}
+
+/// All changes, removals first, so that their places are free again.
+pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
+    let (old, new) = (old?, new?);
+    let is_in = |nic: &Nic, all: &[Nic]| {
+        all.iter().any(|it| *it == Nic { name: it.name.clone(), ..nic.clone() })
+    };
+    let mut plugs = Vec::new();
+    let mut add = |kind: &str, index: usize, change| {
+        plugs.push(Plug { device: format!("{kind}/{index}"), change });
+    };
+    let node = plan.node.uuid;
+    for disk in only_in(&plan.old, &plan.new).filter(|_| !plan.switches) {
+        add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
+    }
+    for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
+        add("nic", index, Hotplug::RemoveNic(nic.uuid));
+    }
+    // A guest that is about to get UEFI or a TPM would see that disk as an ordinary one.
+    for disk in only_in(&plan.new, &plan.old).filter(|it| !plan.switches && !it.is_firmware()) {
+        add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
+    }
+    for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
+        let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
+        let (nic, variables) = (nic.clone(), variables.unwrap_or_default());
+        add("nic", index, Hotplug::AddNic { nic, index, variables });
+    }
+    if let HvParams::Kvm(params) = &old.hvparams {
+        let mut add = |name: &str, change| plugs.push(Plug { device: name.to_owned(), change });
+        // Only the node knows the limits that the guest was started with, and it names them.
+        if plan.touches("be/vcpus") && params.max_vcpus > 0 && plan.running_vcpus < new.vcpus {
+            add("be/vcpus", Hotplug::Vcpus(new.vcpus));
+        }
+        if plan.touches("be/maxmem") && params.max_memory > 0 && plan.running_memory <= new.memory {
+            add("be/maxmem", Hotplug::Memory(new.memory));
+        }
+    }
+    Ok(plugs)
+}
+
+fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
+    let name = match change {
+        Hotplug::AddDisk(_) | Hotplug::AddNic { .. } => format!("add {device} to the guest"),
+        Hotplug::RemoveDisk(_) | Hotplug::RemoveNic(_) => format!("take {device} from the guest"),
+        Hotplug::Vcpus(vcpus) => format!("give the guest {vcpus} virtual CPUs"),
+        Hotplug::Memory(memory) | Hotplug::Balloon(memory) => format!("give the guest {memory}"),
+    };
+    let (instance, hypervisor) = (plan.old.uuid, plan.old.hypervisor());
+    let call = |change| Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
+    let undo = match change {
+        Hotplug::RemoveDisk(disk) => Some(call(Hotplug::AddDisk(disk.clone()))),
+        _ => None,
+    };
+    Step::new(name, call(change.clone())).undone_by(undo)
+}
+
+fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
+    done.iter().any(|record| {
+        let Act::Call { call, .. } = &record.step.act else { return false };
+        record.has_failed()
+            && matches!(call.as_ref(), NodeCall::InstanceHotplug(call) if call.change == *change)
+    })
+}
+
+fn removes_disk(plug: &&Plug) -> bool {
+    matches!(plug.change, Hotplug::RemoveDisk(_))
+}
+
+/// The steps before the change of the configuration.
+pub(super) fn steps_before(plan: &Plan) -> impl Iterator<Item = Step> {
+    plan.plugs.iter().filter(removes_disk).map(|plug| step(plan, plug))
+}
+
+/// The steps after it. An interface that the guest has kept cannot come back with other values.
+pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+    let is_possible = |plug: &&Plug| match &plug.change {
+        Hotplug::AddNic { nic, .. } => !has_failed(&Hotplug::RemoveNic(nic.uuid), done),
+        _ => true,
+    };
+    let plugs = plan.plugs.iter().filter(|plug| !removes_disk(plug)).filter(is_possible);
+    plugs.map(|plug| step(plan, plug).may_fail()).collect()
+}
+
+/// The names of the changes that a running guest only gets at its next start.
+pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
+    let has_other_mode = |index: &str| {
+        let new = plan.new.disks.iter().find(|disk| disk.index.to_string() == index);
+        let differs =
+            |new: &Disk| plan.old.disks.iter().any(|it| it.uuid == new.uuid && it.mode != new.mode);
+        new.is_some_and(differs)
+    };
+    let is_for_guest = |name: &&String| match name.split_once('/') {
+        Some(("hv", _)) => plan.old.hvparams != plan.new.hvparams,
+        Some(("be", _)) if plan.plugs.iter().any(|plug| plug.device == **name) => false,
+        Some(("be", "maxmem")) => plan.old.beparams.maxmem != plan.new.beparams.maxmem,
+        Some(("be", "vcpus")) => match plan.new.beparams.vcpus {
+            Some(vcpus) => vcpus != plan.running_vcpus,
+            None => plan.old.beparams.vcpus.is_some(),
+        },
+        Some(("disk", index)) if has_other_mode(index) => true,
+        Some(("disk" | "nic", _)) => !plan.hotplugs,
+        _ => false,
+    };
+    let names = plan.touched.iter().filter(is_for_guest);
+    let failed = plan.plugs.iter().filter(|plug| has_failed(&plug.change, done));
+    let mut names: Vec<String> = names.chain(failed.map(|plug| &plug.device)).cloned().collect();
+    names.sort();
+    names.dedup();
+    names
+}

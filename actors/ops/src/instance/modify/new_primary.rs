@@ -1,0 +1,61 @@
+//! Another primary node for a stopped instance whose disks the operator has copied there.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+
+use super::Plan;
+use crate::instance::checks::policy::check_new_group;
+use crate::steps::{fence, guest, mirror};
+use crate::{need, node, wrong_input, wrong_state};
+
+pub(super) fn queries(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let Some(name) = &op.pnode else { return Ok(Vec::new()) };
+    let target = node::find(state, name)?;
+    mirror::check_usable(target)?;
+    let can_run = Question::can_run(guest::spec_on(state, instance, target)?);
+    Ok(guest::elsewhere_queries(state, instance).chain([(target.uuid, can_run.into())]).collect())
+}
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let Some(name) = &op.pnode else { return Ok(()) };
+    let (target, old) = (node::find(state, name)?, &plan.old);
+    if target.uuid == old.primary || old.secondary.is_some() {
+        let text = "pnode: must be another node, and the instance must not have a secondary one";
+        return Err(wrong_input(text));
+    }
+    if !plan.node.offline {
+        guest::check_stopped(state, facts, old, "change its primary node")?;
+    } else if old.admin_state == AdminState::Up {
+        return Err(wrong_state(format!(
+            "Instance '{0}' is marked to be up; run `gnt-instance shutdown --ignore-offline {0}`",
+            old.name
+        )));
+    }
+    let warning = check_new_group(state, (&plan.node, target), old, op.ignore_ipolicy)?;
+    plan.lines.extend(warning);
+    match need(facts, target, &Question::can_run(guest::spec_on(state, old, target)?)) {
+        Err(fault) if op.force => plan.lines.push(format!(" - WARNING: {}", fault.one_line())),
+        checked => checked.map(drop)?,
+    }
+    (plan.new.primary, plan.new.run_epoch) = (target.uuid, state.next_epoch(old));
+    if plan.node.offline {
+        plan.before.extend(fence::steps(old, target.uuid));
+    } else {
+        plan.before.extend(fence::release_steps(old));
+    }
+    plan.note("pnode", name);
+    Ok(())
+}

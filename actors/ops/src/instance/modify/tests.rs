@@ -1,0 +1,255 @@
+//! What a change or a new name does to an instance, and when it is refused.
+
+use gantry_engine::jobs::Next;
+use gantry_model::config::{AdminState, DiskTemplate};
+use gantry_model::errors::FaultCode;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::steps::{StepRecord, StepResult};
+use serde_json::json;
+
+use crate::rig::{Rig, all_steps, node_id};
+use crate::samples::model::{modify, op, with_detached, with_movable, with_network};
+use crate::samples::{remove, remove_node, startup, with_mirrored_down};
+use crate::wrong_state;
+
+// covers: O48 P18
+#[test]
+fn a_parameter_is_set_and_restored_to_the_default() {
+    let mut rig = Rig::with_running();
+    let result = rig.run(modify(json!({ "beparams": { "memory": 512 } })));
+    let changes = [["be/memory", "512"], ["needs_restart", "be/maxmem"]];
+    assert_eq!(result, json!(changes));
+    assert_eq!(rig.instance().beparams.maxmem, Some(512));
+    rig.run(modify(json!({ "beparams": { "memory": "default" } })));
+    assert_eq!(rig.instance().beparams, Default::default());
+}
+
+// covers: O48
+#[test]
+fn what_the_node_cannot_run_needs_force() {
+    let mut refusing = Rig::with_running();
+    refusing.can_run = Fact::No { reason: "no such bridge".into() };
+    for (rig, maxmem) in [(Rig::with_running(), 100_000), (refusing, 256)] {
+        let change = |force| modify(json!({ "beparams": { "maxmem": maxmem }, "force": force }));
+        assert!(rig.refusal(change(false)).1.ends_with("--force makes the change anyway"));
+        rig.check(&change(true)).expect("forced");
+    }
+}
+
+// covers: O117
+#[test]
+fn each_change_of_disks_sees_those_before_it() {
+    let mut rig = Rig::with_instance();
+    let kept = rig.instance().disks[1].uuid;
+    let add = json!({ "size": 64, "name": "data" });
+    let disks = json!([["remove", 0, {}], ["add", -1, add], ["modify", "data", { "mode": "ro" }]]);
+    rig.run(modify(json!({ "disks": disks })));
+    let disks = &rig.instance().disks;
+    assert_eq!((disks[0].uuid, disks[0].index), (kept, 0));
+    assert_eq!((disks[1].index, disks[1].size.0, disks[1].mode.as_str()), (1, 64, "ro"));
+    assert!(disks[1].location.pool().starts_with("/srv/disks/web1/"), "{}", disks[1].location);
+}
+
+// covers: O117 C202
+#[test]
+fn a_detached_disk_keeps_its_data_and_its_place_when_another_instance_attaches_it() {
+    let mut rig = with_detached();
+    let kept = rig.state.detached.values().next().expect("detached").disk.uuid;
+    assert_eq!(rig.instance().disks.len(), 1);
+    assert!(rig.nodes.disks.contains_key(&(node_id(2), kept)));
+    rig.run(op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" })));
+    let attach = json!({ "instance_name": "db1", "disks": [["attach", 0, { "name": "data" }]] });
+    rig.run(op("INSTANCE_SET_PARAMS", attach));
+    let disk = &rig.state.find_instance("db1").expect("renamed").disks[0];
+    assert_eq!((disk.uuid, disk.location.pool()), (kept, "/srv/disks/web1/1"));
+    assert!(rig.state.detached.is_empty());
+}
+
+#[test]
+fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
+    let attach = || modify(json!({ "disks": [["attach", { "name": "data" }]] }));
+    let mut rig = with_detached();
+    let steps = all_steps(&attach(), &rig.check(&attach()).expect("planned"));
+    let mut late = rig.clone();
+    late.state.detached.clear();
+    let refused = late.act(&steps.last().expect("the change").act).expect_err("another has it");
+    assert!(refused.message.contains("no longer detached"), "{refused}");
+    rig.run(modify(json!({ "pnode": "node3" })));
+    assert!(rig.refusal(attach()).1.starts_with("the disk is on node2"));
+}
+
+#[test]
+fn attaching_and_addresses_outside_of_networks_have_locks() {
+    let nic = json!(["add", { "ip": "10.9.9.9" }]);
+    let op = modify(json!({ "disks": [["attach", { "name": "data" }]], "nics": [nic] }));
+    let locks = with_detached().locks(op).concat().join(" ");
+    assert!(locks.contains("(detached)") && locks.contains("10.9.9.9"), "{locks}");
+}
+
+#[test]
+fn an_offline_node_takes_its_detached_disks_with_it() {
+    let mut rig = with_detached();
+    rig.run(crate::samples::remove());
+    rig.change_node(2, |node| node.offline = true);
+    rig.run(op("NODE_REMOVE", json!({ "node_name": "node2" })));
+    assert!(rig.state.detached.is_empty());
+}
+
+#[test]
+fn a_detached_disk_keeps_its_node_in_the_cluster() {
+    let mut rig = with_detached();
+    rig.run(remove());
+    assert!(rig.refusal(remove_node(2)).1.contains("detached from instance web1"));
+}
+
+#[test]
+fn an_instance_is_diskless_without_its_last_disk_and_can_get_one_again() {
+    let mut rig = with_mirrored_down();
+    rig.run(modify(json!({ "disks": [["remove", {}], ["remove", {}]], "ignore_ipolicy": true })));
+    let shape = |rig: &Rig| (rig.instance().disk_template, rig.instance().secondary);
+    assert_eq!(shape(&rig), (DiskTemplate::Diskless, None));
+    assert!(rig.nodes.disks.is_empty());
+    rig.run(modify(json!({ "disks": [["add", { "size": 1024 }]] })));
+    assert_eq!(shape(&rig), (DiskTemplate::File, None));
+    let other = modify(json!({ "disks": [["add", { "size": 1024, "dev_type": "fake" }]] }));
+    assert!(rig.refusal(other).1.contains("two templates"));
+}
+
+#[test]
+fn a_disk_is_not_removed_while_a_guest_may_use_it() {
+    let remove = || modify(json!({ "disks": [["remove", {}]], "hotplug": false }));
+    let mut rig = Rig::with_running();
+    assert_eq!(rig.refusal(remove()).0, FaultCode::WrongState);
+    rig.mark(AdminState::Down);
+    assert!(rig.refusal(remove()).1.contains("is running, cannot remove a disk"));
+}
+
+#[test]
+fn an_interface_gives_back_the_addresses_that_it_loses() {
+    let mut rig = with_network(with_movable());
+    rig.run(modify(json!({ "nics": [["add", { "network": "net1", "ip": "pool" }]] })));
+    rig.run(modify(json!({ "nics": [[0, { "ip": "10.0.0.5", "mac": "aa:00:00:00:00:05" }]] })));
+    let used = rig.state.addresses.values().flat_map(|used| used.keys()).map(ToString::to_string);
+    assert_eq!(used.collect::<Vec<_>>(), ["10.0.0.5"]);
+    assert_eq!(rig.state.macs.keys().collect::<Vec<_>>(), ["aa:00:00:00:00:05"]);
+    rig.run(modify(json!({ "nics": [["remove", {}]] })));
+    assert!(rig.state.addresses.is_empty() && rig.state.macs.is_empty());
+}
+
+#[test]
+fn an_offline_instance_cannot_be_started() {
+    assert_eq!(
+        Rig::with_running().refusal(modify(json!({ "offline": true }))).0,
+        FaultCode::WrongState
+    );
+    let mut rig = Rig::with_instance();
+    rig.run(modify(json!({ "offline": true })));
+    assert!(rig.refusal(startup()).1.ends_with("is marked offline"));
+    rig.run(modify(json!({ "offline": false })));
+    rig.run(startup());
+}
+
+// covers: O35
+#[test]
+fn a_stopped_instance_takes_its_files_along_to_its_new_name() {
+    let rename = || op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" }));
+    assert_eq!(Rig::with_running().refusal(rename()).0, FaultCode::WrongState);
+    let mut rig = Rig::with_instance();
+    rig.run(rename());
+    let renamed = rig.state.find_instance("db1").expect("it has its new name");
+    assert_eq!(renamed.disks[1].location.pool(), "/srv/disks/db1/1");
+    assert!(rig.state.find_instance("web1").is_err());
+}
+
+// covers: Z24
+#[test]
+fn a_disk_leaves_the_guest_before_the_configuration_and_joins_it_afterwards() {
+    let change = || modify(json!({ "disks": [["remove", 1, {}], ["add", { "size": 64 }]] }));
+    let expected = [
+        "create disk 1",
+        "take disk/1 from the guest",
+        "modify instance web1",
+        "add disk/1 to the guest",
+        "remove disk 1 (00000000-0000-0000-0000-000000006001)",
+    ];
+    assert_eq!(Rig::with_running().step_names(change()), expected);
+    let steps = all_steps(&change(), &Rig::with_running().check(&change()).expect("planned"));
+    assert!(!steps[1].may_fail, "a disk that the guest keeps is not deleted");
+}
+
+#[test]
+fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
+    let mut rig = Rig::with_running();
+    rig.run(modify(json!({ "nics": [["add", {}]] })));
+    let renamed = modify(json!({ "nics": [["modify", 0, { "name": "front" }]] }));
+    assert_eq!(rig.step_names(renamed), ["modify instance web1"]);
+    let op = modify(json!({ "nics": [["modify", 0, { "link": "br9" }]] }));
+    let plan = rig.check(&op).expect("planned");
+    let steps = all_steps(&op, &plan);
+    assert_eq!(steps.len(), 3, "{steps:?}");
+    let results = [StepResult::Done(Default::default()), StepResult::Failed(wrong_state("kept"))];
+    let record = |(step, result)| StepRecord { step, result: Some(result), undone: None };
+    let done: Vec<_> = steps.into_iter().zip(results).map(record).collect();
+    let Ok(Next::Finish(result)) = crate::next(&op, &plan, &done) else {
+        panic!("the job has not finished")
+    };
+    assert_eq!(result[1], json!(["needs_restart", "nic/0"]));
+}
+
+// covers: S110 S111 D93 I14
+#[test]
+fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
+    use crate::samples::disks::{convert, with_stopped};
+    let mut rig = with_stopped(DiskTemplate::Plain);
+    let data = |rig: &Rig| rig.instance().disks[0].location.to_string();
+    let (volume, disk) = (data(&rig), rig.instance().disks[0].uuid);
+    // LVM has rounded it up, and the guest may have written to the end.
+    rig.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
+    rig.run(convert(DiskTemplate::Drbd));
+    assert_eq!((data(&rig), rig.instance().disks[0].size.0), (volume.clone(), 1028));
+    assert_eq!(rig.instance().secondary, Some(node_id(3)));
+    rig.run(convert(DiskTemplate::Plain));
+    assert_eq!((data(&rig), rig.instance().secondary), (volume, None));
+    assert!(rig.state.network_ports.is_empty());
+}
+
+// covers: S112 D120
+#[test]
+fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
+    use crate::samples::disks::{convert, with_drbd, with_stopped};
+    let steps = with_stopped(DiskTemplate::File).step_names(convert(DiskTemplate::Plain));
+    let expected = [
+        "deactivate disk 0",
+        "create disk 0",
+        "copy disk 0",
+        "modify instance web1",
+        "remove disk 0 (3f6c21a0-b057-491a-90a2-5ffc71d8014a)",
+    ];
+    assert_eq!(steps, expected);
+    assert_eq!(with_drbd().refusal(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);
+}
+
+// covers: D41 D56
+#[test]
+fn the_link_of_a_disk_follows_the_addresses_of_its_nodes_and_the_parameters_of_the_cluster() {
+    let mut rig = crate::samples::disks::with_drbd();
+    let link = |rig: &Rig| rig.instance().disks[0].location.link().cloned().expect("DRBD");
+    for (node, ip) in [("node1", "10.0.0.1"), ("node3", "10.0.0.3")] {
+        rig.run(op(
+            "NODE_SET_PARAMS",
+            json!({ "node_name": node, "secondary_ip": ip, "force": true }),
+        ));
+    }
+    rig.run(op("CLUSTER_SET_PARAMS", json!({ "diskparams": { "drbd": { "protocol": "B" } } })));
+    rig.run(crate::samples::migrate());
+    assert_eq!(link(&rig).addresses, ["10.0.0.3", "192.0.2.2"]);
+    assert_eq!(link(&rig).parameters.protocol, Some(gantry_model::config::disks::DrbdProtocol::B));
+}
+
+#[test]
+fn a_restart_is_needed_as_long_as_the_guest_differs_from_its_configuration() {
+    let mut rig = Rig::with_running();
+    let mut set = |vcpus| rig.run(modify(json!({ "beparams": { "vcpus": vcpus } })))[1].clone();
+    let restart = json!(["needs_restart", "be/vcpus"]);
+    assert_eq!([set(2), set(2), set(1)], [restart.clone(), restart, json!(null)]);
+}

@@ -1,0 +1,97 @@
+//! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
+
+use gantry_model::config::{AdminState, Cluster};
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
+use gantry_model::params::SecretParams;
+
+use super::Plan;
+use crate::instance::checks::osparams::{OsParams, changed_private};
+use crate::instance::create::check_sizes;
+use crate::steps::parameters::change_hvparam;
+use crate::steps::{firmware, guest};
+use crate::{wrong_input, wrong_state};
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    cluster: &Cluster,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    for (name, value) in op.hvparams.iter().flatten() {
+        change_hvparam(&mut plan.new.hvparams, name, value).map_err(wrong_input)?;
+        plan.note(format!("hv/{name}"), value);
+    }
+    for (name, value) in op.beparams.iter().flatten() {
+        let names = if name == "memory" { vec!["maxmem", "minmem"] } else { vec![name.as_str()] };
+        for name in names {
+            let own = &mut plan.new.beparams;
+            let set =
+                if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+            set.map_err(|error| guest::refused(&error))?;
+            plan.touched.push(format!("be/{name}"));
+        }
+        plan.show(format!("be/{name}"), value);
+    }
+    if plan.old.disks != plan.new.disks {
+        firmware::check(&plan.new, &cluster.hvparams_of(&plan.new))?;
+        crate::steps::parameters::check_modes(&plan.new)?;
+    }
+    change_os(op, plan)?;
+    if op.hvparams.is_some() || op.beparams.is_some() || op.os_name.is_some() {
+        check_sizes(&plan.new.beparams)?;
+        guest::check_parameters(cluster, &plan.new)?;
+    }
+    let [old, new] = [&plan.old, &plan.new].map(|it| cluster.hvparams_of(it));
+    plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
+    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
+        crate::image::find(cluster, name)?;
+    }
+    crate::image::check_parameters(cluster, &plan.new)?;
+    plan.lines.extend(crate::image::new_seed_warning(cluster, &plan.old, &plan.new));
+    change_offline(op, plan)
+}
+
+fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
+    if let Some(os) = &op.os_name {
+        plan.new.os.clone_from(os);
+        plan.note("os", os);
+    }
+    for (name, value) in op.osparams.iter().flatten() {
+        if value == PARAMETER_DEFAULT {
+            plan.new.osparams.remove(name);
+        } else {
+            plan.new.osparams.insert(name.clone(), value.clone());
+        }
+        plan.note(format!("os/{name}"), value);
+    }
+    for name in op.osparams_private.names() {
+        let is_removed = op.osparams_private.reveal(name) == Some(PARAMETER_DEFAULT);
+        plan.note(
+            format!("os_private/{name}"),
+            if is_removed { PARAMETER_DEFAULT } else { "<redacted>" },
+        );
+    }
+    let public = op.osparams.iter().flatten();
+    plan.new.osparams_private =
+        changed_private(&plan.new.osparams_private, public, &op.osparams_private);
+    let (new, secret) = (&plan.new, SecretParams::default());
+    let all = OsParams::new(&new.osparams, &new.osparams_private, &secret);
+    all.check().and_then(|()| all.check_owner(&new.os))
+}
+
+fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
+    plan.new.admin_state = match (op.offline, plan.old.admin_state) {
+        (None, _) => return Ok(()),
+        (Some(true), AdminState::Up) => {
+            let name = &plan.old.name;
+            return Err(wrong_state(format!(
+                "Instance '{name}' is marked to be up, can't change to offline; shut it down first"
+            )));
+        }
+        (Some(true), _) => AdminState::Offline,
+        (Some(false), AdminState::Offline) => AdminState::Down,
+        (Some(false), present) => present,
+    };
+    plan.note("admin_state", plan.new.admin_state.as_str());
+    Ok(())
+}

@@ -1,0 +1,279 @@
+//! OP_INSTANCE_MOVE (rows O42, C65, S95 to S97, X128, D121).
+//!
+//! The copies get new ids, and so new names: two nodes may see the same directory or volume group
+//! by mistake, and the removal of the original must never hit the copy.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{DiskKind, Reach};
+use gantry_model::config::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceMove;
+use gantry_model::rpc::calls::{DiskFetch, DiskGrow, DiskOffer};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
+
+use super::checks::policy::check_new_group;
+use super::create::{create_disk, parts, wipe_padding};
+use super::disks::activate::steps_on;
+use super::migrate::{Migration, with_disks};
+use crate::steps::disk_sizes::reads_as_zeros;
+use crate::steps::growth::check_finished;
+use crate::steps::links::Space;
+use crate::steps::live_copy::Copies;
+use crate::steps::mirror::{check_usable, discard};
+use crate::steps::{disk_sizes, guest};
+use crate::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node, wrong_input,
+    wrong_state,
+};
+
+/// How often parts of one disk are copied again, and the wait before that. It covers the restart of
+/// a daemon and a short loss of the network; more keeps a guest down for a disk that cannot be
+/// read.
+const RETRIES_MAX: usize = 4;
+const RETRY_PAUSE: Millis = Millis(5_000);
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    source: Node,
+    target: Node,
+    spec: GuestSpec,
+    lines: Vec<String>,
+    compression: u8,
+    /// Whether the cluster wipes new disks.
+    wipes: bool,
+    /// If the guest keeps running.
+    migration: Option<Box<Migration>>,
+}
+
+fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance, &'a Node), Fault> {
+    let (instance, target) =
+        (guest::find(state, &op.instance_name)?, node::find(state, &op.target_node)?);
+    let (name, template) = (&instance.name, instance.disk_template);
+    let better = match template.rules().reach {
+        Reach::Node => None,
+        Reach::Pair => Some("`gnt-instance move -n PRIMARY:SECONDARY`, or `migrate`"),
+        Reach::Everywhere => Some("`gnt-instance migrate -n` or `failover -n`"),
+    };
+    if let Some(better) = better {
+        return Err(wrong_state(format!(
+            "disks of template {template} are not on one node; use {better}"
+        )));
+    }
+    if target.uuid == instance.primary {
+        return Err(wrong_state(format!("Instance {name} is already on the node {}", target.name)));
+    }
+    check_usable(target)?;
+    Ok((instance, target))
+}
+
+fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
+    match op.live && op.compress != "none" {
+        true => Err(wrong_input("compress: a live move cannot be compressed")),
+        false => crate::backup::compression(&op.compress, state),
+    }
+}
+
+/// The guest on the new node, which has no disks of it yet.
+fn outline(state: &ClusterState, instance: &Instance, target: &Node) -> Result<GuestSpec, Fault> {
+    Ok(with_disks::as_asked(instance, &guest::spec_on(state, instance, target)?))
+}
+
+impl LogicalUnit for InstanceMove {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let (instance, target) = find(self, state)?;
+        Ok(match stage {
+            0 => first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]),
+            _ => last_stage(guest::node_locks([instance.primary, target.uuid].into_iter())),
+        })
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        (!self.live).then_some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (instance, target) = find(self, state)?;
+        guest::primary(state, instance)?;
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        queries.extend(disk_sizes::queries(instance));
+        queries.extend(Space::of(&instance.disks).queries(target.uuid));
+        if self.live {
+            queries.extend(with_disks::queries(state, instance, target)?);
+        }
+        if self.live || instance.admin_state == AdminState::Up {
+            queries.push((target.uuid, FactQuery::Node));
+            queries
+                .push((target.uuid, Question::can_run(outline(state, instance, target)?).into()));
+        }
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (old, target) = find(self, state)?;
+        let (source, compression) =
+            (guest::primary(state, old)?.as_ref(), compression(self, state)?);
+        check_finished(old).and(super::snapshots::check_none(old, &old.disks))?;
+        guest::not_elsewhere(state, facts, old, None)?;
+        let lines =
+            Vec::from_iter(check_new_group(state, (source, target), old, self.ignore_ipolicy)?);
+        let mut balloon = None;
+        if old.admin_state == AdminState::Up {
+            let least = memory::least(state, old);
+            balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, least)?;
+        }
+        let mut new =
+            Instance { primary: target.uuid, ..disk_sizes::measured(facts, source, old)? };
+        Space::of(&new.disks).check(facts, target)?;
+        crate::steps::exclusive::check(state, [target.uuid], &new.disks)?;
+        for disk in &mut new.disks {
+            disk.origin = Some(disk.lasting_id());
+            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.location = disk.location.named_after(disk.uuid, disk.index);
+        }
+        let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
+        let live = || {
+            with_disks::check(
+                (state, facts),
+                Copies { old, new: &new },
+                target,
+                self.ignore_ipolicy,
+            )
+        };
+        Ok(Plan {
+            migration: self.live.then(live).transpose()?.map(Box::new),
+            old: old.clone(),
+            new,
+            source: source.clone(),
+            target: target.clone(),
+            spec,
+            lines,
+            compression,
+            wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let (instance, target) = find(self, state).ok()?;
+        let nodes = state.master.into_iter().chain([instance.primary, target.uuid]);
+        Some(Hook::on("instance-move", HookObject::Instance, nodes.collect()))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let env = states.instance(&self.instance_name).set("TARGET_NODE", &plan.target.name);
+        env.set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
+    }
+
+    /// If it fails while the guest is down, the watcher starts it again on the old node.
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
+        let mut steps: Vec<Step> =
+            new.disks.iter().map(|it| create_disk(new, target, it)).collect();
+        if plan.wipes {
+            steps.extend(wipe_padding(new, done));
+        }
+        if let Some(migration) = migration {
+            steps.extend(with_disks::steps(migration, new, give(plan, done), done));
+        } else {
+            let stopping = format!("* shutting down the instance on node {}", source.name);
+            let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
+            if old.disk_template.rules().kind != DiskKind::Record {
+                // This fails while somebody has a disk mounted.
+                steps.extend(steps_on(old, source.uuid, false));
+                let pairs = old.disks.iter().zip(&new.disks);
+                steps.extend(pairs.flat_map(|pair| copy(plan, pair, done)));
+            }
+            steps.push(give(plan, done));
+        }
+        let originals = old.volumes(source.uuid).into_iter();
+        steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
+        if old.admin_state == AdminState::Up && migration.is_none() {
+            let says = format!("* starting the instance on node {}", target.name);
+            steps.push(guest::start_step(spec, target, false).says(says));
+        }
+        steps
+    }
+}
+
+/// The instance gets its new node and its new disks at once.
+fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
+    let new = &disk_sizes::allocated(new, done);
+    let (primary, epoch) = (target.uuid, spec.epoch);
+    let changes = [
+        (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
+        (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
+    ];
+    let delta =
+        |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
+    let give = Act::Config(changes.map(delta).to_vec());
+    Step::new(format!("assign the instance to node {}", target.name), give).settles()
+}
+
+/// The steps for one disk. A part that fails is copied again; those before it stay.
+fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Step> {
+    let (source, target, index) = (plan.source.uuid, plan.target.uuid, to.index);
+    let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
+    let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
+    let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
+    if to.size > from.size {
+        // Parts are whole MiB, and a file that a script has enlarged may end within one.
+        let disk = Volume { size: to.size, ..plan.old.volume(from, source) };
+        steps.insert(
+            0,
+            Step::new(format!("round disk {index} up"), Act::call(source, DiskGrow { disk })),
+        );
+    }
+    let is_its =
+        |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
+    let mut failures = done.iter().filter(is_its).map(StepRecord::has_failed);
+    let (is_blank, mut n_retries) = (reads_as_zeros(to, done), 0);
+    for (offset, size) in parts(MiB(0), to.size) {
+        loop {
+            let (disk, source_address) = (plan.new.volume(to, target), plan.source.address.clone());
+            let (from, compression) = (from.uuid, plan.compression);
+            let fetch = DiskFetch {
+                disk,
+                offset,
+                size,
+                is_blank,
+                from,
+                source,
+                source_address,
+                compression,
+            };
+            let name = format!("copy disk {index} from offset {offset}");
+            steps.push(
+                Step::new(name, Act::call(target, fetch)).may_fail_if(n_retries < RETRIES_MAX),
+            );
+            if failures.next() != Some(true) || n_retries == RETRIES_MAX {
+                break;
+            }
+            n_retries += 1;
+            steps.push(Step::new(
+                "wait before the next attempt",
+                Act::Wait { duration: RETRY_PAUSE },
+            ));
+            steps.push(offering());
+        }
+    }
+    steps.push(Step::new(format!("withdraw disk {index}"), offer(None)));
+    steps
+}

@@ -1,0 +1,196 @@
+//! OP_INSTANCE_REBOOT (rows O38, C76, I7, H134).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{InstanceReboot, RebootType};
+use gantry_model::rpc::calls;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::steps::growth::check_finished;
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, last_stage};
+
+/// What is there before.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Before {
+    /// A guest that can be reset.
+    Resettable,
+    /// A guest that a reset would end.
+    Running,
+    /// What is left of a guest that has ended by itself.
+    Ended,
+    /// Nothing.
+    Nothing,
+}
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    node: Node,
+    /// The guest under a new epoch, if it has to be started anew.
+    spec: GuestSpec,
+    before: Before,
+    /// Names the reset, if there is one.
+    mark: Uuid,
+    /// Where the secondary replicas of its disks are to follow, if they are set up anew.
+    secondary: Option<Replicas>,
+    leftovers: Vec<Step>,
+}
+
+/// Whether the guest stays and is only reset.
+fn is_reset(op: &InstanceReboot, before: Before) -> bool {
+    op.reboot_type == RebootType::Soft && before == Before::Resettable
+}
+
+impl LogicalUnit for InstanceReboot {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    /// The instance; and if it is not to run yet, what its node lends it, as for a start: the same
+    /// memory must not be promised twice.
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        if stage > 0 && !needs_promise(guest::find(state, &self.instance_name)?) {
+            return Ok(last_stage([]));
+        }
+        guest::instance_then_node_locks(stage, state, &self.instance_name, false)
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        let asks = self.reboot_type != RebootType::Soft;
+        asks.then_some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let node = guest::primary(state, instance)?;
+        let spec = guest::spec(state, instance, state.next_epoch(instance))?;
+        let mut asked = vec![
+            (node.uuid, FactQuery::Node),
+            (node.uuid, guest::guest_query(instance)),
+            (node.uuid, Question::can_run(spec).into()),
+        ];
+        asked.extend(guest::elsewhere_queries(state, instance));
+        Ok(asked)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        guest::not_offline(instance)?;
+        let node = guest::primary(state, instance)?;
+        let cluster = guest::cluster(state)?;
+        let report = guest::running(facts, instance, node)?;
+        let before = match report {
+            None => Before::Nothing,
+            Some(report) if report.state.is_over() => Before::Ended,
+            Some(report) if report.ends_on_reset => Before::Running,
+            Some(_) => Before::Resettable,
+        };
+        let mut spec = guest::spec(state, instance, state.next_epoch(instance))?;
+        if !is_reset(self, before) {
+            // The guest must not be stopped if it could not be started again.
+            guest::check_parameters(cluster, instance)?;
+            check_finished(instance)?;
+            guest::not_elsewhere(state, facts, instance, None)?;
+            guest::not_newer(report, instance, node, spec.epoch)?;
+            spec.balloon =
+                guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
+        }
+        Ok(Plan {
+            spec,
+            before,
+            leftovers: guest::stop_leftovers(state, facts, instance),
+            instance: instance.as_ref().clone(),
+            node: node.as_ref().clone(),
+            mark: guest::derived(facts, "reboot", 0),
+            secondary: guest::online_secondary(state, instance)
+                .map(|node| Replicas::of(instance, node.uuid)),
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-reboot", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states
+            .instance(&self.instance_name)
+            .flag("IGNORE_SECONDARIES", self.ignore_secondaries)
+            .set("REBOOT_TYPE", self.reboot_type.as_str())
+            .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
+    }
+
+    /// As Ganeti does it for kvm. `soft` does not ask the guest: it is reset, or killed where a
+    /// reset would end it. `hard` shuts it down and starts it with the present parameters, and
+    /// `full` sets up its disks anew, too. An instance that does not run is started.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        if is_reset(self, plan.before) {
+            return reset(plan);
+        }
+        let runs = matches!(plan.before, Before::Resettable | Before::Running);
+        let keeps_disks = runs && self.reboot_type != RebootType::Full;
+        let mut steps = plan.leftovers.clone();
+        if runs {
+            let is_asked = self.reboot_type != RebootType::Soft;
+            let timeout = if is_asked { self.shutdown_timeout.0 } else { Millis(0) };
+            steps.push(match keeps_disks {
+                true => guest::stop_with_disks_step(&plan.instance, timeout),
+                false => guest::stop_step(&plan.instance, timeout, false),
+            });
+        } else if plan.before == Before::Ended {
+            steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
+        }
+        let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
+        let act = guest::change(plan.instance.uuid, plan.instance.serial, start);
+        let says = (!runs).then(|| {
+            let name = &plan.instance.name;
+            format!(" - INFO: Instance {name} was already stopped, starting now")
+        });
+        steps.push(Step::new("begin a new run of the instance", act).says_if(says));
+        if let Some(secondary) = plan.secondary.as_ref().filter(|_| !keeps_disks) {
+            let follow = secondary.follow().into_iter();
+            steps.extend(follow.map(|step| step.may_fail_if(self.ignore_secondaries)));
+        }
+        steps.push(guest::start_step(&plan.spec, &plan.node, false));
+        steps
+    }
+}
+
+fn reset(plan: &Plan) -> Vec<Step> {
+    let instance = &plan.instance;
+    let call = calls::InstanceReboot {
+        instance: instance.uuid,
+        hypervisor: instance.hypervisor(),
+        mark: plan.mark,
+    };
+    let reset =
+        Step::new(format!("reboot instance {}", instance.name), Act::call(plan.node.uuid, call));
+    let up = InstanceChange::AdminState(AdminState::Up);
+    let mark = (instance.admin_state != AdminState::Up).then(|| {
+        Step::new("mark instance as up", guest::change(instance.uuid, instance.serial, up))
+    });
+    [reset].into_iter().chain(mark).collect()
+}
+
+/// Whether nobody has promised memory to it yet: it is not to run.
+fn needs_promise(instance: &Instance) -> bool {
+    instance.admin_state != AdminState::Up
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,250 @@
+//! OP_INSTANCE_REINSTALL (rows O33, C69, I8).
+//!
+//! Copies an image onto the first disk of a stopped instance, runs the `create` script of its OS,
+//! or both. Nothing is wiped before all checks have passed and the image is on the node.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{AdminState, Cluster, Disk, DiskDamage, Instance, Node};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::opcodes::{
+    HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
+};
+use gantry_model::params::PrivateParams;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+use super::checks::osparams::{OS_IMAGE, OsParams, changed_private, check_new_image};
+use super::create::{wipe_disks, wipe_parts};
+use crate::os::Scripts;
+use crate::steps::imaging::Imaging;
+use crate::steps::mirror::Replicas;
+use crate::steps::{disk_damage, guest};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    /// Its first disk.
+    disk: Disk,
+    /// What is copied onto it.
+    image: Option<Imaging>,
+    /// What installs the OS afterwards.
+    scripts: Option<Scripts>,
+    /// The OS and its parameters afterwards, if they differ.
+    os: Option<(String, BTreeMap<String, String>)>,
+    /// The parameters of the OS that nobody is shown, if anything of it differs.
+    private: PrivateParams,
+    node: Node,
+    wiped: Vec<DiskUuid>,
+}
+
+impl Plan {
+    /// The disks that get a new content, and those that `is_included` adds.
+    fn replaced_and(&self, is_included: impl Fn(&Disk) -> bool) -> Vec<DiskUuid> {
+        let is_replaced =
+            |disk: &Disk| disk.uuid == self.disk.uuid || self.wiped.contains(&disk.uuid);
+        let disks = self.instance.disks.iter();
+        disks.filter(|disk| is_replaced(disk) || is_included(disk)).map(|disk| disk.uuid).collect()
+    }
+
+    /// A script may write to any disk.
+    fn mark_unusable(&self) -> Step {
+        let disks = self.replaced_and(|disk| self.scripts.is_some() && disk.damage.is_none());
+        disk_damage::record(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
+    }
+
+    /// Also the disks that an earlier attempt has marked: their data may be intact, and nobody
+    /// should have to wipe them to start the new system.
+    fn mark_usable(&self) -> Step {
+        let disks = self
+            .replaced_and(|disk| matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled)));
+        disk_damage::record(self.instance.uuid, disks, None)
+    }
+}
+
+impl LogicalUnit for InstanceReinstall {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        OsParams::new(&self.osparams, &self.osparams_private, &self.osparams_secret).check()?;
+        check_new_image(&self.osparams)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let node = guest::primary(state, instance)?.uuid;
+        let mut queries = guest::all_queries(state, instance)?;
+        if let Some(path) = osparams(self, instance).remove(OS_IMAGE).filter(|it| !is_download(it))
+        {
+            queries.push((node, Question::image(&path).into()));
+        }
+        // A helper guest needs memory.
+        let of_scripts = [FactQuery::OsDefinitions, FactQuery::Node].map(|query| (node, query));
+        queries.extend(of_scripts.into_iter().filter(|_| runs_scripts(self, instance)));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let node = guest::primary(state, instance)?;
+        let name = &instance.name;
+        let Some(disk) = instance.disks.first() else {
+            let text = format!("Instance '{name}' has no disks");
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        };
+        let marked = match instance.admin_state {
+            AdminState::Down => None,
+            AdminState::Up => Some("up"),
+            AdminState::Offline => Some("offline"),
+        };
+        if let Some(state) = marked {
+            let text = format!("Instance '{name}' is marked to be {state}, cannot reinstall");
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        if guest::running(facts, instance, node)?.is_some() {
+            let text = format!("Instance {name} is running, cannot reinstall");
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        guest::not_elsewhere(state, facts, instance, None)?;
+        crate::steps::growth::check_finished(instance)?;
+        let osparams = osparams(self, instance);
+        self.os_type.iter().try_for_each(|os| os::check_allowed(state, os))?;
+        let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
+        let private = changed_private(
+            &instance.osparams_private,
+            self.osparams.iter(),
+            &self.osparams_private,
+        );
+        let all = OsParams::new(&osparams, &private, &self.osparams_secret);
+        all.check().and_then(|()| all.check_owner(&os))?;
+        let differs = os != instance.os
+            || osparams != instance.osparams
+            || private != instance.osparams_private;
+        let (instance, disk) = (instance.as_ref().clone(), disk.clone());
+        let new = Instance {
+            os: os.clone(),
+            osparams: osparams.clone(),
+            osparams_private: private.clone(),
+            ..instance.clone()
+        };
+        crate::image::check_parameters(guest::cluster(state)?, &new)?;
+        let image = Imaging::of((state, facts), (&new, node), &self.osparams_secret)?;
+        if image.is_none() && !runs_scripts(self, &instance) {
+            return Err(wrong_input(format!(
+                "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
+            )));
+        }
+        let scripts = || {
+            // A variant that was forced once stays accepted.
+            let force = self.force_variant || self.os_type.is_none();
+            let how = (force, Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]));
+            Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, how)
+        };
+        let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
+        let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
+        let os = differs.then_some((os, osparams));
+        let wiped = wiped_disks(self, guest::cluster(state)?, &instance);
+        Ok(Plan { instance, disk, wiped, image, scripts, os, private, node: node.as_ref().clone() })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-reinstall", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name)
+    }
+
+    /// The disk first: the configuration then says what is on it. Nothing brings back what was.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
+        let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
+        if let Some(image) = &plan.image {
+            steps.extend(image.preparations());
+            steps.extend(image.prefetch(plan.node.uuid, &disk));
+        }
+        steps.push(plan.mark_unusable());
+        if let Some(image) = &plan.image {
+            let mut writes = Vec::new();
+            if plan.wiped.contains(&disk.uuid) {
+                writes.extend(wipe_parts(&disk, MiB(0), plan.node.uuid));
+            }
+            let write = image.write(plan.node.uuid, disk.clone());
+            writes.push(write.settles().says(beginning(self, plan)));
+            steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(writes));
+        }
+        let mut others = plan.instance.volumes(plan.node.uuid);
+        others.retain(|disk| {
+            plan.wiped.contains(&disk.uuid) && (disk.index > 0 || plan.image.is_none())
+        });
+        let wipes = wipe_disks(others.iter().cloned(), &plan.node);
+        steps.extend(Replicas::among(others, plan.node.uuid).written(wipes));
+        if let Some(scripts) = &plan.scripts {
+            let says = "Running the instance OS create scripts...";
+            steps.extend(scripts.run(OsScript::Create, |step| step.says(says)));
+        }
+        if let Some((os, osparams)) = plan.os.clone() {
+            let says =
+                (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));
+            let osparams_private = plan.private.clone();
+            let change = InstanceChange::Os { os, osparams, osparams_private };
+            let instance = plan.instance.uuid;
+            // The steps before have changed the serial.
+            let act = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
+            steps.push(Step::new("change the OS of the instance", act).says_if(says));
+        }
+        steps.push(plan.mark_usable());
+        steps
+    }
+}
+
+/// The new system never inherits the secrets in the TPM, even where wiping is off.
+fn wiped_disks(op: &InstanceReinstall, cluster: &Cluster, instance: &Instance) -> Vec<DiskUuid> {
+    let is_wiped = |disk: &&Disk| {
+        op.wipe_all_disks
+            || disk.is_firmware()
+            || (disk.index == 0 && cluster.settings.prealloc_wipe_disks)
+    };
+    instance.disks.iter().filter(is_wiped).map(|disk| disk.uuid).collect()
+}
+
+fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
+    let os = op.os_type.as_ref().unwrap_or(&instance.os);
+    os::has_scripts(os, instance.disk_template, instance.disks.len())
+}
+
+/// What Ganeti says first, in its words: which image, if that was said now, and that it is copied.
+fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
+    let given = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
+    let imaging = guest::imaging(&plan.instance, &plan.node, &plan.disk);
+    given.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
+}
+
+/// Its OS parameters, with those that change. One of the cluster's images replaces a file.
+fn osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
+    let mut osparams = instance.osparams.clone();
+    if op.os_type.as_deref().and_then(image_of).is_some() {
+        osparams.remove(OS_IMAGE);
+    }
+    osparams.extend(op.osparams.clone());
+    osparams.retain(|_, value| value != PARAMETER_DEFAULT);
+    osparams
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,109 @@
+//! OP_INSTANCE_REMOVE (rows O34, C70, I10).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Disk, Instance};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceRemove;
+use gantry_model::rpc::calls::DiskRemove;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::steps::guest::Stray;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    /// What runs of it on its secondary node.
+    strays: Vec<Stray>,
+}
+
+impl LogicalUnit for InstanceRemove {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_then_node_locks(stage, state, &self.instance_name, true)
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        Some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        Ok(guest::elsewhere_queries(state, instance).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        super::check_serial(instance, self.serial)?;
+        if !self.ignore_failures {
+            guest::primary(state, instance)?;
+            guest::secondary(state, instance)?;
+        }
+        let strays = guest::strays(state, facts, instance);
+        Ok(Plan { instance: instance.as_ref().clone(), strays })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let hook = Hook::of_instance("instance-remove", state, &self.instance_name)?;
+        Some(Hook { pre: state.master.into_iter().collect(), ..hook })
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        let timeout = self.shutdown_timeout.0.seconds();
+        states.instance(&self.instance_name).set("SHUTDOWN_TIMEOUT", timeout)
+    }
+
+    /// Nothing here can be taken back once the guest has ended. It is marked as down first, so that
+    /// a removal which stops half-way leaves an instance that nobody starts, and that can be
+    /// removed again. As Ganeti's it says nothing as long as all goes well.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let instance = &plan.instance;
+        let mut steps = Vec::new();
+        if instance.admin_state == AdminState::Up {
+            steps.push(guest::mark_down_step(instance));
+        }
+        steps.push(guest::stop_step(instance, self.shutdown_timeout.0, self.ignore_failures));
+        let stop = |stray| guest::stop_stray(instance, stray, self.shutdown_timeout.0);
+        steps.extend(plan.strays.iter().map(stop).map(|s| s.may_fail_if(self.ignore_failures)));
+        steps.extend(instance.disks.iter().flat_map(|disk| remove_disk(instance, disk, self)));
+        let name = format!("remove instance {}", instance.name);
+        let act = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
+        steps.push(Step::new(name, act));
+        steps
+    }
+}
+
+/// On each node that has something of it.
+fn remove_disk(
+    instance: &Instance,
+    disk: &Disk,
+    op: &InstanceRemove,
+) -> impl Iterator<Item = Step> {
+    let (ignored, index, primary) = (op.ignore_failures, disk.index, instance.primary);
+    instance.nodes().map(move |node| {
+        let name = match node == primary {
+            true => format!("remove disk {index}"),
+            false => format!("remove the replica of disk {index}"),
+        };
+        Step::new(name, Act::call(node, DiskRemove { disk: instance.volume(disk, node) }))
+            .may_fail_if(ignored)
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,141 @@
+//! OP_INSTANCE_RENAME (rows O35, X127). Disk files move to a directory of the new name, and volumes
+//! get a tag with it. Then the `rename` script of the OS changes the host name inside the guest.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{Disk, Instance, Volume};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceRename;
+use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::DiskRename;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::checks::name::NameCheck;
+use crate::os::{Scripts, has_scripts};
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, one_stage};
+
+fn name_check(op: &InstanceRename) -> NameCheck<'_> {
+    NameCheck { name: &op.new_name, name_check: op.name_check, ip_check: op.ip_check }
+}
+
+/// Gives a disk of `instance` the location that goes with another name of its owner. Returns the
+/// step that moves it there, if its storage records that name.
+pub(crate) fn give_to(
+    instance: &Instance,
+    disk: &mut Disk,
+    (old_owner, new_owner): (&InstanceName, &InstanceName),
+) -> Option<Step> {
+    let location = disk.location.for_owner(new_owner).filter(|_| old_owner != new_owner)?;
+    let old = instance.volume(disk, instance.primary);
+    disk.location = location;
+    let new = instance.volume(disk, instance.primary);
+    let rename = |from: &Volume, to: &Volume, owner: &InstanceName| {
+        let (from, owner) = (from.location.clone(), Some(owner.clone()));
+        Act::call(instance.primary, DiskRename { disk: to.clone(), from, owner })
+    };
+    let step = Step::new(format!("rename disk {}", disk.index), rename(&old, &new, new_owner));
+    Some(step.undone_by(rename(&new, &old, old_owner)))
+}
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    scripts: Option<Scripts>,
+    /// Why the script of its OS cannot run.
+    warning: Option<String>,
+}
+
+fn runs_script(instance: &Instance) -> bool {
+    has_scripts(&instance.os, instance.disk_template, instance.disks.len())
+}
+
+/// The instance with its new name, and the steps that move its disks.
+fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
+    let mut new = Instance { name: name.clone(), ..old.clone() };
+    let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, (&old.name, name)));
+    let steps = steps.collect();
+    (new, steps)
+}
+
+impl LogicalUnit for InstanceRename {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        name_check(self).arguments()
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::find(state, &self.instance_name)?;
+        let names = [&self.instance_name, &self.new_name];
+        Ok(one_stage(names.map(|name| (LockName::instance(name), LockMode::Exclusive))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.extend(name_check(self).query(state));
+        queries
+            .extend(runs_script(instance).then_some((instance.primary, FactQuery::OsDefinitions)));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        // Its own name only runs the script again, as in Ganeti.
+        if state.instance_by_name(&self.new_name).is_some_and(|it| it.uuid != instance.uuid) {
+            let text = format!("Instance '{}' is already in the cluster", self.new_name);
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        NameCheck::check(state, facts)?;
+        guest::check_stopped(state, facts, instance, "rename")?;
+        let scripts = || {
+            let (new, node) =
+                (renamed(instance, &self.new_name).0, guest::primary(state, instance)?);
+            let (scripts, _) = Scripts::of((state, facts), (&new, node), &SecretParams::default())?;
+            Ok::<_, Fault>(scripts.with("OLD_INSTANCE_NAME", &instance.name))
+        };
+        let (scripts, warning) = match runs_script(instance).then(scripts).transpose() {
+            Ok(scripts) => (scripts, None),
+            Err(fault) => {
+                let why = fault.one_line();
+                (None, Some(format!(" - WARNING: The guest keeps its host name: {why}")))
+            }
+        };
+        Ok(Plan { instance: instance.as_ref().clone(), scripts, warning })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-rename", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name).set("INSTANCE_NEW_NAME", &self.new_name)
+    }
+
+    /// As in Ganeti, the instance keeps its new name if the script fails.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let Plan { instance, scripts, warning } = plan;
+        let (new, mut steps) = renamed(instance, &self.new_name);
+        let name = format!("rename instance {} to {}", instance.name, new.name);
+        let change = InstanceChange::Rename { name: new.name, disks: new.disks };
+        let change = guest::change(instance.uuid, instance.serial, change);
+        steps.push(Step::new(name, change).says_if(warning.clone()).settles());
+        let script = scripts.iter().flat_map(|it| it.run(OsScript::Rename, |step| step));
+        steps.extend(script.map(Step::may_fail));
+        steps
+    }
+
+    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(self.new_name.clone())
+    }
+}

@@ -1,0 +1,92 @@
+//! OP_INSTANCE_SHUTDOWN (rows O37, C74, I6).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceShutdown;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::steps::guest::Stray;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    /// Whether its node is offline, and only the wanted state is to be set.
+    offline: bool,
+    /// What runs of it on other nodes.
+    strays: Vec<Stray>,
+}
+
+impl LogicalUnit for InstanceShutdown {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        guest::check_timeout(self.timeout.0)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        Some((&self.instance_name, self.timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        Ok(guest::elsewhere_queries(state, instance).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if !self.force {
+            guest::not_offline(instance)?;
+        }
+        let offline =
+            self.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline;
+        if !offline {
+            guest::primary(state, instance)?;
+        }
+        let strays = guest::strays(state, facts, instance);
+        Ok(Plan { instance: instance.as_ref().clone(), offline, strays })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-stop", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name).set("TIMEOUT", self.timeout.0.seconds())
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::new();
+        if !self.no_remember && plan.instance.admin_state == AdminState::Up {
+            let says = plan.offline.then(|| NODE_OFFLINE.to_owned());
+            steps.push(guest::mark_down_step(&plan.instance).says_if(says));
+        }
+        steps.extend(plan.strays.iter().filter_map(|s| guest::note_stray(&plan.instance, s)));
+        if !plan.offline {
+            steps.push(guest::stop_step(&plan.instance, self.timeout.0, false));
+        }
+        let stop = |stray| guest::stop_stray(&plan.instance, stray, self.timeout.0);
+        steps.extend(plan.strays.iter().map(stop));
+        steps
+    }
+}
+
+/// In Ganeti's words, with the prefix that its lines of this kind have.
+const NODE_OFFLINE: &str = " - INFO: Primary node offline, marked instance as stopped";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! What the opcodes on snapshots share, and what snapshots forbid other opcodes.
+//!
+//! A snapshot is in the configuration from before its storage is made until after that is gone, so
+//! an interrupted job leaves nothing that is not listed.
+
+use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+
+use crate::{some_names, wrong_state};
+
+/// An instance as it was, and the snapshot that an opcode is about.
+#[derive(Serialize, Deserialize)]
+pub struct Subject {
+    pub(crate) instance: Instance,
+    pub(crate) snapshot: Snapshot,
+}
+
+impl Subject {
+    pub(crate) fn find(instance: &Instance, name: &str) -> Result<Self, Fault> {
+        let Some(snapshot) = instance.snapshots.iter().find(|it| it.name == name) else {
+            let known = some_names(instance.snapshots.iter().map(|it| it.name.clone()));
+            let known = known.unwrap_or_else(|| "none".to_owned());
+            let text =
+                format!("instance {} has no snapshot {name}; it has: {known}", instance.name);
+            return Err(Fault::new(FaultCode::UnknownEntity, text));
+        };
+        Ok(Self { instance: instance.clone(), snapshot: snapshot.clone() })
+    }
+
+    pub(crate) fn call(&self, action: SnapshotAction) -> Act {
+        let Self { instance, snapshot } = self;
+        let mut disks = instance.volumes(instance.primary);
+        disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
+        let (hypervisor, snapshot) = (instance.hypervisor(), snapshot.uuid);
+        let call =
+            InstanceSnapshot { instance: instance.uuid, hypervisor, snapshot, disks, action };
+        Act::call(instance.primary, call)
+    }
+
+    /// Records the snapshot like this, or forgets it.
+    pub(crate) fn record(&self, as_it_is: Option<Snapshot>) -> Step {
+        let mut all = self.instance.snapshots.clone();
+        let at = all.iter().position(|it| it.uuid == self.snapshot.uuid);
+        let verb = if as_it_is.is_some() { "record" } else { "forget" };
+        all.splice(at.map_or(all.len()..all.len(), |at| at..at + 1), as_it_is).for_each(drop);
+        let change = InstanceChange::Snapshots(all);
+        let delta =
+            ConfigDelta::InstanceChange { instance: self.instance.uuid, expected: None, change };
+        Step::new(format!("{verb} snapshot {}", self.snapshot.name), Act::change(delta))
+    }
+
+    pub(crate) fn mark(&self, state: SnapshotState) -> Step {
+        self.record(Some(Snapshot { state, ..self.snapshot.clone() }))
+    }
+}
+
+/// These disks are to be removed or replaced, which their snapshots would not survive.
+pub(crate) fn check_none<'a>(
+    instance: &Instance,
+    disks: impl IntoIterator<Item = &'a Disk>,
+) -> Result<(), Fault> {
+    let ids: Vec<_> = disks.into_iter().map(|disk| disk.uuid).collect();
+    let hit = instance.snapshots.iter().filter(|it| it.disks.iter().any(|id| ids.contains(id)));
+    some_names(hit.map(|it| it.name.clone())).map_or(Ok(()), |names| {
+        Err(wrong_state(format!(
+            "this would lose snapshots of instance {0}: {names}; first remove them with \
+             `gnt-instance remove-snapshot {0} NAME`",
+            instance.name
+        )))
+    })
+}
+
+/// After an interrupted revert, some disks may be older than the others.
+pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
+    let open = instance.snapshots.iter().find(|it| it.state == SnapshotState::Reverting);
+    open.map_or(Ok(()), |Snapshot { name, .. }| {
+        Err(wrong_state(format!(
+            "the disks of instance {0} are only partly reverted to snapshot {name}; run \
+             `gnt-instance revert-snapshot {0} {name}` again",
+            instance.name
+        )))
+    })
+}
+
+pub(crate) mod remove;
+pub(crate) mod revert;
+pub(crate) mod take;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,41 @@
+//! OP_INSTANCE_REMOVE_SNAPSHOT. Ganeti has no such opcode.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::SnapshotState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::InstanceRemoveSnapshot;
+use gantry_model::rpc::calls::SnapshotAction;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::{Subject, check_not_reverting};
+use crate::LogicalUnit;
+use crate::steps::guest;
+
+impl LogicalUnit for InstanceRemoveSnapshot {
+    type Plan = Subject;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Subject, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let plan = Subject::find(instance, &self.snapshot_name)?;
+        if !self.ignore_failures {
+            guest::primary(state, instance)?;
+            if plan.snapshot.state == SnapshotState::Reverting {
+                check_not_reverting(instance)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn steps(&self, plan: &Subject, _done: &[StepRecord]) -> Vec<Step> {
+        let name = format!("remove snapshot {}", plan.snapshot.name);
+        let remove = Step::new(name, plan.call(SnapshotAction::Remove));
+        let mark = plan.mark(SnapshotState::Incomplete);
+        vec![mark, remove.may_fail_if(self.ignore_failures), plan.record(None)]
+    }
+}

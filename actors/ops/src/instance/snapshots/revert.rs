@@ -1,0 +1,75 @@
+//! OP_INSTANCE_REVERT_SNAPSHOT. Ganeti has no such opcode.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::SnapshotState::{Incomplete, Ready, Reverting};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::InstanceRevertSnapshot;
+use gantry_model::rpc::calls::SnapshotAction;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+
+use super::{Subject, check_not_reverting};
+use crate::steps::growth::check_finished;
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry, wrong_state};
+
+impl LogicalUnit for InstanceRevertSnapshot {
+    type Plan = Subject;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut plan = Subject::find(instance, &self.snapshot_name)?;
+        if plan.snapshot.state == Incomplete {
+            let text = format!("snapshot {} is incomplete; remove it", plan.snapshot.name);
+            return Err(wrong_state(text));
+        }
+        // Another snapshot can take the place of an interrupted revert if it has all of its disks.
+        let own = &plan.snapshot.disks;
+        let others = plan.instance.snapshots.iter_mut().filter(|it| it.state == Reverting);
+        others
+            .filter(|it| it.disks.iter().all(|id| own.contains(id)))
+            .for_each(|it| it.state = Ready);
+        check_not_reverting(&plan.instance).and(check_finished(instance))?;
+        guest::check_stopped(state, facts, instance, "revert it")?;
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Subject>) -> Option<Hook> {
+        Hook::of_instance("instance-revert-snapshot", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Subject) -> HookEnv {
+        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
+    }
+
+    /// Nothing is rolled back: the old content is gone with the first disk.
+    fn steps(&self, plan: &Subject, _done: &[StepRecord]) -> Vec<Step> {
+        let Subject { instance, snapshot } = plan;
+        let newer = instance.disks.iter().filter(|disk| !snapshot.disks.contains(&disk.uuid));
+        let note =
+            |index| format!(" - INFO: Disk {index} is newer than the snapshot, and stays as it is");
+        let notes: Vec<_> = newer.map(|disk| note(disk.index)).collect();
+        let revert = plan.call(SnapshotAction::Revert { owner: instance.name.clone() });
+        let mut steps = vec![
+            Step::new(
+                format!("check snapshot {}", snapshot.name),
+                plan.call(SnapshotAction::Check),
+            ),
+            plan.mark(Reverting).says_if(log_entry(&notes)),
+            Step::new(format!("revert to snapshot {}", snapshot.name), revert),
+            plan.mark(Ready),
+        ];
+        steps.extend(crate::steps::disk_damage::clear(instance, &snapshot.disks));
+        steps
+    }
+}

@@ -1,0 +1,119 @@
+//! OP_INSTANCE_TAKE_SNAPSHOT. Ganeti has no such opcode.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{
+    DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, SnapshotUuid};
+use gantry_model::opcodes::InstanceTakeSnapshot;
+use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord, StepResult};
+
+use super::Subject;
+use crate::steps::disk_damage::check_intact;
+use crate::steps::growth::check_finished;
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
+
+/// One more than the highest number, so that a name does not come back while later ones exist.
+fn next_name(instance: &Instance) -> String {
+    let number = |it: &Snapshot| it.name.strip_prefix("snap")?.parse::<u32>().ok();
+    format!(
+        "snap{}",
+        instance.snapshots.iter().filter_map(number).max().map_or(1, |n| u64::from(n) + 1)
+    )
+}
+
+fn taking(done: &[StepRecord]) -> Option<&StepRecord> {
+    done.iter().find(|record| record.call::<InstanceSnapshot>().is_some())
+}
+
+impl LogicalUnit for InstanceTakeSnapshot {
+    type Plan = Subject;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let checked = self.snapshot_name.as_deref().map_or(Ok(()), check_snapshot_name);
+        checked.map_err(|problem| wrong_input(format!("snapshot_name: {problem}")))
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let (template, owner) = (instance.disk_template, &instance.name);
+        if !template.has_snapshots() {
+            let able = DiskTemplate::ALL.into_iter().filter(|it| it.has_snapshots());
+            let able = able.map(DiskTemplate::as_str).collect::<Vec<_>>().join(", ");
+            let text =
+                format!("disks of template {template} have no snapshots; these have: {able}");
+            return Err(wrong_state(text));
+        }
+        let name = self.snapshot_name.clone().unwrap_or_else(|| next_name(instance));
+        if instance.snapshots.iter().any(|it| it.name == name) {
+            let text = format!("instance {owner} already has a snapshot {name}");
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        } else if instance.snapshots.len() >= SNAPSHOTS_MAX {
+            let text = format!("instance {owner} has {SNAPSHOTS_MAX} snapshots; remove one first");
+            return Err(wrong_state(text));
+        }
+        check_finished(instance).and(check_intact(instance))?;
+        guest::running(facts, instance, guest::primary(state, instance)?)?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let snapshot = Snapshot {
+            uuid: SnapshotUuid(guest::derived(facts, "snapshot", 0)),
+            name,
+            ctime: facts.now,
+            disks: instance.disks.iter().map(|disk| disk.uuid).collect(),
+            state: SnapshotState::Incomplete,
+            capture: None,
+        };
+        Ok(Subject { instance: instance.clone(), snapshot })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Subject>) -> Option<Hook> {
+        Hook::of_instance("instance-snapshot", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Subject) -> HookEnv {
+        states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
+    }
+
+    /// A failure is cleaned up by steps instead of undos, because the snapshot must stay listed if
+    /// that fails, too. A canceled job takes no more steps.
+    fn steps(&self, plan: &Subject, done: &[StepRecord]) -> Vec<Step> {
+        let name = &plan.snapshot.name;
+        let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
+        let remove = plan.call(SnapshotAction::Remove);
+        let mut steps = vec![
+            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.record(None).act),
+            take.may_fail().undone_if_canceled(remove.clone()),
+        ];
+        if taking(done).is_some_and(StepRecord::has_failed) {
+            steps.extend([
+                Step::new(format!("clean up snapshot {name}"), remove),
+                plan.record(None),
+            ]);
+        } else {
+            let capture = taking(done).and_then(StepRecord::answer::<InstanceSnapshot>).copied();
+            let ready = Snapshot { state: SnapshotState::Ready, capture, ..plan.snapshot.clone() };
+            steps.push(plan.record(Some(ready)));
+        }
+        steps
+    }
+
+    fn result(&self, plan: &Subject, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        match taking(done).and_then(|record| record.result.as_ref()) {
+            Some(StepResult::Failed(fault)) => Err(fault.clone()),
+            _ => Ok(plan.snapshot.name.clone()),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! OP_INSTANCE_STARTUP (rows O36, C75, I5).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::opcodes::InstanceStartup;
+use gantry_model::params::BackendOverrides;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::report::GuestState;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::growth::Unfinished;
+use crate::steps::mirror::Replicas;
+use crate::steps::{fence, guest};
+use crate::{Hook, HookEnv, HookStates, LogicalUnit};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The guest under its new epoch.
+    spec: GuestSpec,
+    node: Node,
+    /// The serial that was read.
+    serial: Serial,
+    /// Whether it runs already: then only the wanted state is set, if it has to be.
+    runs: bool,
+    /// Whether it runs and executes nothing: it was left before its first instruction, or stopped.
+    paused: bool,
+    /// Whether its last guest has ended by itself and is still held.
+    ended: bool,
+    /// Whether the wanted state was `up` already.
+    is_up: bool,
+    /// Whether its node is offline, and only the wanted state is to be set.
+    offline: bool,
+    /// Where the secondary replicas of its disks are to follow.
+    secondary: Option<Replicas>,
+    /// Steps that remove what a migration left on other nodes.
+    leftovers: Vec<Step>,
+    fences: Vec<Step>,
+    growths: Unfinished,
+}
+
+impl Plan {
+    /// Nothing is done on any node.
+    fn only_in_the_log(spec: GuestSpec, instance: &Instance, node: &Node) -> Self {
+        Self {
+            spec,
+            node: node.clone(),
+            serial: instance.serial,
+            runs: false,
+            paused: false,
+            ended: false,
+            is_up: instance.admin_state == AdminState::Up,
+            offline: false,
+            secondary: None,
+            leftovers: Vec::new(),
+            fences: Vec::new(),
+            growths: Unfinished::default(),
+        }
+    }
+}
+
+impl LogicalUnit for InstanceStartup {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_sizes(&self.beparams)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_then_node_locks(stage, state, &self.instance_name, false)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if only_marks(self, state, instance)? || is_unwanted(self, instance) {
+            return Ok(Vec::new());
+        }
+        let node = guest::primary(state, instance)?;
+        let for_now = for_this_run(self, instance)?;
+        let spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
+        let mut asked = vec![
+            (node.uuid, FactQuery::Node),
+            (node.uuid, guest::guest_query(instance)),
+            (node.uuid, Question::can_run(spec).into()),
+        ];
+        asked.extend(guest::elsewhere_queries(state, instance));
+        Ok(asked)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if !is_unwanted(self, instance) {
+            guest::not_offline(instance)?;
+        }
+        let cluster = guest::cluster(state)?;
+        let for_now = for_this_run(self, instance)?;
+        let mut spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
+        let home = guest::primary_even_if_offline(state, instance)?;
+        if is_unwanted(self, instance) {
+            return Ok(Plan {
+                runs: true,
+                is_up: true,
+                ..Plan::only_in_the_log(spec, instance, home)
+            });
+        }
+        if only_marks(self, state, instance)? {
+            return Ok(Plan { offline: true, ..Plan::only_in_the_log(spec, instance, home) });
+        }
+        guest::check_parameters(cluster, &for_now)?;
+        let node = guest::primary(state, instance)?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let report = guest::running(facts, instance, node)?;
+        let ended = report.is_some_and(|report| report.state.is_over());
+        let runs = match report {
+            Some(report) if report.state.is_over() => false,
+            Some(report) if report.epoch == instance.run_epoch => true,
+            Some(report) => return Err(guest::other_start(report, instance, node)),
+            None => false,
+        };
+        if runs {
+            spec.epoch = instance.run_epoch;
+        } else {
+            spec.balloon =
+                guest::can_run(state, facts, node, &spec, memory::least(state, &for_now))?;
+        }
+        Ok(Plan {
+            paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),
+            runs,
+            ended,
+            secondary: guest::online_secondary(state, instance)
+                .map(|node| Replicas::of(instance, node.uuid)),
+            leftovers: guest::stop_leftovers(state, facts, instance),
+            fences: if fence::has_lost_target(state, instance) {
+                fence::steps(instance, node.uuid)
+            } else {
+                Vec::new()
+            },
+            growths: Unfinished::of(state, instance, node.uuid),
+            ..Plan::only_in_the_log(spec, instance, node)
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-start", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name).flag("FORCE", self.force)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let remember = !self.no_remember;
+        let change = |change, name: &str| {
+            Step::new(name, guest::change(plan.spec.instance, plan.serial, change))
+        };
+        if plan.offline {
+            let up = InstanceChange::AdminState(AdminState::Up);
+            let step = change(up, "mark instance as up").says(NODE_OFFLINE);
+            return remember.then_some(step).into_iter().collect();
+        }
+        if plan.runs {
+            let up = InstanceChange::AdminState(AdminState::Up);
+            let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
+            let goes_on = plan.paused && !self.startup_paused;
+            let go_on = goes_on.then(|| guest::continue_step(&plan.spec, &plan.node));
+            return mark.into_iter().chain(go_on).collect();
+        }
+        let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
+        let mut steps = plan.leftovers.clone();
+        if plan.ended {
+            steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
+        }
+        steps.extend(plan.fences.iter().cloned());
+        // Before the new epoch, which would say that a guest may have used the new space.
+        let growths = plan.growths.steps(done);
+        let begin = ConfigDelta::InstanceChange {
+            instance: plan.spec.instance,
+            expected: growths.is_empty().then_some(plan.serial),
+            change: start,
+        };
+        steps.extend(growths);
+        steps.push(Step::new("begin a new run of the instance", Act::change(begin)));
+        if let Some(secondary) = plan.secondary.as_ref() {
+            let follow = secondary.follow().into_iter();
+            steps.extend(follow.map(|step| step.may_fail_if(self.force)));
+        }
+        steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused));
+        steps
+    }
+}
+
+/// In Ganeti's words, with the prefix that its lines of this kind have.
+const NODE_OFFLINE: &str = " - INFO: Primary node offline, marked instance as started";
+
+/// Whether somebody has decided meanwhile that it is not to run: then nothing is done.
+fn is_unwanted(op: &InstanceStartup, instance: &Instance) -> bool {
+    op.if_wanted && instance.admin_state != AdminState::Up
+}
+
+/// Whether its node is offline and that is to be ignored.
+fn only_marks(
+    op: &InstanceStartup,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<bool, Fault> {
+    Ok(op.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline)
+}
+
+/// Values that no guest has, whatever the others are.
+fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
+    let zero = [("maxmem", be.maxmem), ("minmem", be.minmem), ("vcpus", be.vcpus)]
+        .into_iter()
+        .find_map(|(name, value)| (value == Some(0)).then_some(name));
+    match zero {
+        Some(name) => {
+            let text = format!("beparams: {name} must not be 0");
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The instance with what is different this once.
+fn for_this_run(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
+    let mut for_now = instance.clone();
+    op.hvparams.put_into(&mut for_now.hvparams).map_err(|error| guest::refused(&error))?;
+    for (name, text) in op.beparams.rows() {
+        for_now.beparams.set(name, &text).map_err(|error| guest::refused(&error))?;
+    }
+    Ok(for_now)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,141 @@
+//! Decides what a cluster adds when another one is merged into it (row C258). It is pure.
+//!
+//! Everything that could stop the merge later must be a conflict here, because the old cluster ends
+//! after the dry run. The command stops the guests and moves the nodes.
+
+mod objects;
+mod settings;
+
+use gantry_engine::state::{ClusterState, ENTRY_BYTES_MAX};
+use gantry_model::config::Cluster;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{Holdings, Merge, MergeReport, MergeTags};
+use gantry_model::steps::Act;
+use gantry_model::tags::Tagged;
+use gantry_model::units::Timestamp;
+
+use crate::projection;
+use crate::steps::guest;
+
+/// Room in the log entry for what is around the changes.
+const ENVELOPE_BYTES: usize = 64 * 1024;
+
+/// What another cluster would take over from this one.
+pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
+    fn all<'a, T: Clone + 'a>(objects: impl Iterator<Item = &'a std::sync::Arc<T>>) -> Vec<T> {
+        objects.map(|it| T::clone(it)).collect()
+    }
+    Ok(Holdings {
+        cluster: Cluster::clone(guest::cluster(state)?),
+        revision: state.revision,
+        level: state.level,
+        is_merging: state.is_merging(),
+        successor: state.successor.clone(),
+        groups: all(state.groups.values()),
+        networks: all(state.networks.values()),
+        nodes: all(state.nodes.values()),
+        instances: all(state.instances.values()),
+        detached: all(state.detached.values()),
+        replicas: state.replicas.clone().into_iter().collect(),
+        repositories: all(state.repositories.values()),
+        os_private: state.os_private.clone().into_iter().collect(),
+        n_filters: state.filters.len(),
+    })
+}
+
+/// A merge that is being planned.
+struct Draft<'a> {
+    asked: &'a Merge,
+    /// With the changes so far.
+    state: ClusterState,
+    deltas: Vec<ConfigDelta>,
+    report: MergeReport,
+    at: Timestamp,
+}
+
+/// The changes are only valid if the report has no conflict.
+pub fn plan(
+    state: &ClusterState,
+    asked: &Merge,
+    at: Timestamp,
+) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
+    let (ours, theirs) = (guest::cluster(state)?, &asked.holdings.cluster);
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
+    match &asked.holdings.successor {
+        _ if ours.uuid == theirs.uuid => {
+            return refuse(format!(
+                "the certificate is for this cluster, {}; make one in the other",
+                ours.name
+            ));
+        }
+        Some(other) if other.uuid != ours.uuid => {
+            return refuse(format!("cluster {} was merged into {}", theirs.name, other.name));
+        }
+        None if !asked.dry_run => {
+            return refuse(format!("cluster {} is still in service", theirs.name));
+        }
+        _ if state.has_ended() => return refuse(format!("cluster {} has ended", ours.name)),
+        _ => {}
+    }
+    let report = MergeReport::default();
+    let mut draft = Draft { asked, state: state.clone(), deltas: Vec::new(), report, at };
+    draft.readiness(ours);
+    draft.settings(ours);
+    draft.objects();
+    let MergeTags { pending, added, .. } = MergeTags::of(theirs.uuid);
+    let tags =
+        ConfigDelta::Tags { object: Tagged::Cluster, add: vec![added], remove: vec![pending] };
+    draft.add(tags, "remove some of the cluster's");
+    let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |it| it.len());
+    if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
+        draft.conflict(format!(
+            "its configuration is larger than {} MiB; move some instances first, with `gnt-backup \
+             move`",
+            ENTRY_BYTES_MAX >> 20
+        ));
+    }
+    Ok((draft.report, draft.deltas))
+}
+
+impl Draft<'_> {
+    fn conflict(&mut self, text: String) {
+        self.report.conflicts.push(text);
+    }
+
+    fn readiness(&mut self, ours: &Cluster) {
+        let (holdings, level) = (&self.asked.holdings, self.state.level);
+        let obstacles = [
+            (holdings.level != level, "it has another state level; upgrade both to one version"),
+            (holdings.is_merging, "it is taking over another cluster; finish that merge first"),
+            (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),
+        ];
+        for (_, text) in obstacles.into_iter().filter(|(holds, _)| *holds) {
+            self.conflict(text.to_owned());
+        }
+    }
+
+    /// A default that the clusters do not share.
+    fn differs(&mut self, text: String) {
+        match self.asked.is_strict {
+            true => {
+                self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
+            }
+            false => self
+                .report
+                .warnings
+                .push(format!("{text}; its instances and nodes will inherit this cluster's")),
+        }
+    }
+
+    /// Adds a change, unless the log would refuse it; `advice` then says what helps.
+    fn add(&mut self, delta: ConfigDelta, advice: &str) {
+        match projection::change(&mut self.state, &Act::change(delta.clone()), self.at) {
+            Ok(()) => self.deltas.push(delta),
+            Err(fault) => self.conflict(format!("{}; {advice}", fault.message)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

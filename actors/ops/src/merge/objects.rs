@@ -1,0 +1,251 @@
+//! The networks, groups, nodes, images, instances and disks of a cluster that is merged.
+//!
+//! They keep their ids, which are in the names of their disks and files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_model::config::disks::{PORT_FIRST, PORT_LAST, PORT_SPARE_LAST};
+use gantry_model::config::images::ImageChange;
+use gantry_model::config::replicas::ReplicaUpdate;
+use gantry_model::config::{
+    AdminState, Defaults, Disk, Instance, Network, Node, NodeGroup, NodeRole,
+};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::ids::{GroupUuid, NetworkUuid};
+use gantry_model::messages::{MergeTags, SameGroups};
+use gantry_model::names::GroupName;
+use gantry_model::tags::sorted_tags;
+use serde_json::json;
+
+use super::Draft;
+use super::settings::differences;
+use crate::check_addresses;
+
+/// The ids that objects have after the merge.
+type Ids<T> = BTreeMap<T, T>;
+
+impl Draft<'_> {
+    pub(super) fn objects(&mut self) {
+        let holdings = &self.asked.holdings;
+        let (tags, n_conflicts) =
+            (MergeTags::of(holdings.cluster.uuid), self.report.conflicts.len());
+        let networks: Ids<_> =
+            holdings.networks.iter().map(|it| (it.uuid, self.network(it))).collect();
+        let groups: Ids<_> =
+            holdings.groups.iter().map(|it| (it.uuid, self.group(it, &networks))).collect();
+        for node in &holdings.nodes {
+            self.node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
+        }
+        // Everything on a refused node or network would be refused too, and hide the reason.
+        let are_placed = self.report.conflicts.len() == n_conflicts;
+        for image in holdings.cluster.images.iter().filter(|_| are_placed) {
+            let delta = ConfigDelta::Image(ImageChange::Add(Box::new(image.clone())));
+            self.add(delta, "`gnt-image remove` does that");
+        }
+        let mut ports = Ports::new(self);
+        for instance in &holdings.instances {
+            if self.check_instance(instance) && are_placed {
+                self.instance(instance.clone(), (&networks, &mut ports), &tags);
+            }
+        }
+        for mut detached in holdings.detached.iter().filter(|_| are_placed).cloned() {
+            ports.renumber(&mut detached.disk);
+            self.add(ConfigDelta::DiskDetach(Box::new(detached)), "remove some DRBD disks");
+        }
+        for (disk, set) in holdings.replicas.iter().cloned() {
+            self.add(
+                ConfigDelta::Replicas { disk, update: ReplicaUpdate::Import(set) },
+                "repair the disk first",
+            );
+        }
+    }
+
+    /// Networks with the same name and addresses become one, so that no address is given twice.
+    fn network(&mut self, theirs: &Network) -> NetworkUuid {
+        let mut all = self.state.networks.values();
+        let addresses = |it: &Network| (it.subnet, it.gateway, it.subnet6, it.gateway6);
+        let is_same = |it: &Network| it.name == theirs.name && addresses(it) == addresses(theirs);
+        let ours = all.find(|it| is_same(it));
+        let expected = ours.map(|it| it.serial);
+        let mut network = ours.map_or(theirs, AsRef::as_ref).clone();
+        theirs.reserved.ranges().iter().for_each(|range| network.reserved.insert(*range));
+        let uuid = network.uuid;
+        let covers = |one: &Network, other: &Network| {
+            one.main_subnet()
+                .zip(other.main_subnet())
+                .is_some_and(|(a, b)| a.range().covers(b.range()))
+        };
+        for own in self.state.networks.values().filter(|own| own.name != theirs.name) {
+            let text = || format!("its network {} overlaps network {}", theirs.name, own.name);
+            self.report.warnings.extend((covers(own, theirs) || covers(theirs, own)).then(text));
+        }
+        let advice = "it has other addresses, so rename one with `gnt-network rename`";
+        self.add(ConfigDelta::NetworkSet { expected, network: Box::new(network) }, advice);
+        uuid
+    }
+
+    fn group(&mut self, theirs: &NodeGroup, networks: &Ids<NetworkUuid>) -> GroupUuid {
+        let mut group = theirs.clone();
+        let connections = std::mem::take(&mut group.networks).into_iter();
+        group.networks =
+            connections.map(|(id, it)| (networks.get(&id).copied().unwrap_or(id), it)).collect();
+        let ours = self.state.groups.values().find(|it| it.name == group.name).cloned();
+        match (ours, self.asked.groups) {
+            (Some(ours), Some(SameGroups::Merge)) => {
+                self.join_groups(&ours, group);
+                return ours.uuid;
+            }
+            (Some(_), Some(SameGroups::Rename)) => {
+                let name = format!("{}-{}", group.name, self.asked.holdings.cluster.name);
+                group.name = GroupName::new(&name).unwrap_or(group.name);
+            }
+            _ => {}
+        }
+        let advice = "give --groups merge or --groups rename, or run `gnt-group rename`";
+        self.add(ConfigDelta::GroupAdd(Box::new(group)), advice);
+        theirs.uuid
+    }
+
+    fn join_groups(&mut self, ours: &NodeGroup, theirs: NodeGroup) {
+        let (name, group) = (&ours.name, ours.uuid);
+        let Some(cluster) = self.state.cluster.clone() else { return };
+        // What the nodes inherit counts, not which level sets it.
+        let [own, other] = [ours, &theirs].map(|it| {
+            let inherited = Defaults { cluster: &cluster, group: Some(it) };
+            let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
+            let disks = BTreeMap::from_iter(
+                templates.map(|it| (it, inherited.disk_overrides().filled_json(it))),
+            );
+            json!({
+                "alloc_policy": it.settings.alloc_policy,
+                "ndparams": inherited.node_parameters(&Default::default()).to_json(),
+                "diskparams": disks,
+                "ipolicy": inherited.policy(),
+                "tags": it.tags,
+            })
+        });
+        for difference in differences(&format!("group {name}"), &own, &other) {
+            self.differs(difference);
+        }
+        for (network, params) in theirs.networks {
+            match ours.networks.get(&network) {
+                Some(own) if *own == params => {}
+                Some(own) => self.conflict(format!(
+                    "group {name} connects network {} to {} here and to {} there, or with another \
+                     mode or VLAN; give --groups rename",
+                    self.state.name_of(network.0).unwrap_or_else(|| network.to_string()),
+                    own.link,
+                    params.link
+                )),
+                None if !self.state.networks.contains_key(&network) => {}
+                None => {
+                    let delta =
+                        ConfigDelta::NetworkConnect { network, group, params: Some(params) };
+                    self.add(delta, "try again");
+                }
+            }
+        }
+    }
+
+    fn node(&mut self, theirs: &Node, group: GroupUuid, tags: &MergeTags) {
+        let name = &theirs.name;
+        let states = [
+            (theirs.offline, "offline"),
+            (theirs.drained, "drained"),
+            (theirs.is_in_maintenance(), "in maintenance"),
+        ];
+        if let Some((_, state)) = states.into_iter().find(|(holds, _)| *holds) {
+            self.conflict(format!("node {name} is {state}; put it back into service or remove it"));
+        }
+        let is_candidate = theirs.role() == NodeRole::Candidate;
+        let node = Node {
+            group,
+            offline: true,
+            master_candidate: false,
+            witness: false,
+            tags: tagged(&theirs.tags, &tags.pending, is_candidate.then_some(&tags.candidate)),
+            ..theirs.clone()
+        };
+        if theirs.witness {
+            self.report.warnings.push(format!("node {name} will no longer be a witness"));
+        }
+        if let Err(fault) = check_addresses(&self.state, &node) {
+            self.conflict(format!("node {name}: {}", fault.message));
+        }
+        self.add(ConfigDelta::NodeAdd(Box::new(node)), "remove one of them");
+    }
+
+    /// Whether nothing is wrong with the instance itself.
+    fn check_instance(&mut self, instance: &Instance) -> bool {
+        let name = &instance.name;
+        let text = if self.state.instance_names.contains_key(name) {
+            format!("both clusters have an instance {name}; run `gnt-instance rename` in one")
+        } else if instance.open_migration.is_some() {
+            format!("a migration did not finish; run `gnt-instance migrate --cleanup {name}` there")
+        } else {
+            return true;
+        };
+        self.conflict(text);
+        false
+    }
+
+    /// It stays stopped, so that the watcher does not start it before its secondary node is here.
+    fn instance(
+        &mut self,
+        mut instance: Instance,
+        (networks, ports): (&Ids<NetworkUuid>, &mut Ports),
+        tags: &MergeTags,
+    ) {
+        let was_up = instance.admin_state == AdminState::Up;
+        instance.tags = tagged(&instance.tags, &tags.pending, was_up.then_some(&tags.was_up));
+        if was_up {
+            instance.admin_state = AdminState::Down;
+        }
+        for network in instance.nics.iter_mut().filter_map(|nic| nic.network.as_mut()) {
+            *network = networks.get(network).copied().unwrap_or(*network);
+        }
+        if let Some(port) = instance.network_port.as_mut().filter(|it| ports.ours.contains(it)) {
+            *port = ports.take(PORT_LAST).unwrap_or(*port);
+        }
+        instance.disks.iter_mut().for_each(|disk| ports.renumber(disk));
+        let advice = format!("change instance {} with `gnt-instance modify`", instance.name);
+        self.add(ConfigDelta::InstanceAdd(Box::new(instance)), &advice);
+    }
+}
+
+fn tagged(own: &[String], pending: &String, more: Option<&String>) -> Vec<String> {
+    sorted_tags(&Vec::from_iter(own.iter().chain([pending]).chain(more).cloned()))
+}
+
+/// Both clusters have taken their ports from the same range. Only those that collide change; if
+/// none is free, they stay, and the log's own check reports it.
+struct Ports {
+    ours: BTreeSet<u16>,
+    free: BTreeSet<u16>,
+}
+
+impl Ports {
+    fn new(draft: &Draft<'_>) -> Self {
+        let holdings = &draft.asked.holdings;
+        let ours: BTreeSet<u16> = draft.state.network_ports.keys().copied().collect();
+        let mut theirs = BTreeSet::from_iter(holdings.instances.iter().flat_map(Instance::ports));
+        theirs.extend(holdings.detached.iter().flat_map(|it| it.disk.location.ports()));
+        let is_free = |port: &u16| !ours.contains(port) && !theirs.contains(port);
+        Self { free: (PORT_FIRST..=PORT_SPARE_LAST).filter(is_free).collect(), ours }
+    }
+
+    fn take(&mut self, last: u16) -> Option<u16> {
+        self.free.first().filter(|port| **port <= last)?;
+        self.free.pop_first()
+    }
+
+    /// DRBD's metadata knows neither the port nor the minor, and the disk is not active.
+    fn renumber(&mut self, disk: &mut Disk) {
+        if let Some(link) = disk.location.link_mut()
+            && link.ports().any(|port| self.ours.contains(&port))
+            && let Some(port) = self.take(PORT_SPARE_LAST)
+        {
+            (link.port, link.minor) = (port, port - PORT_FIRST);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What a merge adds and refuses. The other cluster has the nodes 4 and 5, and the instance `db1`.
+
+use gantry_model::config::backups::{Repository, RepositoryChange};
+use gantry_model::config::disks::{DiskLocation, DrbdLink};
+use gantry_model::config::{AdminState, DiskTemplate, Instance, Node, Successor};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::ids::{ClusterUuid, GroupUuid, InstanceUuid, RunEpoch};
+use gantry_model::messages::SameGroups;
+use gantry_model::names::{ClusterName, InstanceName, RepositoryName};
+use gantry_model::params::{HvOverrides, HypervisorKind};
+use uuid::Uuid;
+
+use super::*;
+use crate::rig::{NOW, Rig, instance, node, node_id};
+
+const DB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0xdb1));
+
+fn successor(rig: &Rig) -> Successor {
+    let cluster = guest::cluster(&rig.state).expect("it has one");
+    Successor { uuid: cluster.uuid, name: cluster.name.clone() }
+}
+
+fn merge(rig: &Rig) -> Merge {
+    let mut other = holdings(&Rig::new().state).expect("a cluster");
+    other.cluster.uuid = ClusterUuid(Uuid::from_u128(0xea57));
+    other.cluster.name = ClusterName::new("east").expect("valid");
+    other.successor = Some(successor(rig));
+    let group = GroupUuid(Uuid::from_u128(0xea58));
+    other.groups[0].uuid = group;
+    other.nodes = [4, 5].map(|it| Node { group, master_candidate: it == 4, ..node(it) }).into();
+    let (name, admin_state) = (InstanceName::new("db1").expect("valid"), AdminState::Up);
+    other.instances =
+        vec![Instance { uuid: DB1, name, primary: node_id(4), admin_state, ..instance() }];
+    let groups = Some(SameGroups::Rename);
+    Merge { holdings: Box::new(other), groups, is_strict: true, dry_run: false }
+}
+
+fn merged(mut rig: Rig, asked: &Merge) -> ClusterState {
+    let (report, deltas) = plan(&rig.state, asked, NOW).expect("planned");
+    assert_eq!(report.conflicts, [""; 0]);
+    rig.config(&deltas).expect("the log accepts it");
+    rig.state
+}
+
+fn with_web1(web1: Instance) -> Rig {
+    let mut rig = Rig::new();
+    rig.config(&[ConfigDelta::InstanceAdd(Box::new(web1))]).expect("new");
+    rig
+}
+
+// covers: C258
+#[test]
+fn nodes_arrive_offline_and_instances_stopped() {
+    let (rig, tags) = (Rig::new(), MergeTags::of(ClusterUuid(Uuid::from_u128(0xea57))));
+    let asked = merge(&rig);
+    let state = merged(rig, &asked);
+    let (node4, db1) = (&state.nodes[&node_id(4)], &state.instances[&DB1]);
+    assert!(node4.offline && !node4.master_candidate);
+    assert_eq!(node4.tags, [tags.pending.clone(), tags.candidate]);
+    assert_eq!(
+        (db1.admin_state, &db1.tags[..]),
+        (AdminState::Down, &[tags.pending, tags.was_up][..])
+    );
+    assert_eq!(state.groups[&node4.group].name.as_str(), "default-east");
+}
+
+#[test]
+fn groups_of_one_name_can_become_one() {
+    let rig = Rig::new();
+    let mut asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
+    // That is the default.
+    asked.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
+    let state = merged(rig, &asked);
+    assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
+}
+
+#[test]
+fn only_ports_that_collide_change() {
+    let rig = with_web1(Instance { network_port: Some(11_007), ..instance() });
+    let mut asked = merge(&rig);
+    let db1 = &mut asked.holdings.instances[0];
+    db1.secondary = Some(node_id(5));
+    for (disk, minor) in db1.disks.iter_mut().zip([7, 0]) {
+        let link = Box::new(DrbdLink { minor, port: 11_000 + minor, ..DrbdLink::default() });
+        let [group, name, meta_group, meta_name] = ["vg", "a", "vg", "b"].map(str::to_owned);
+        disk.location = DiskLocation::Drbd { group, name, meta_group, meta_name, link };
+    }
+    let state = merged(rig, &asked);
+    let links = state.instances[&DB1].disks.iter().filter_map(|disk| disk.location.link());
+    assert_eq!(Vec::from_iter(links.map(|it| (it.minor, it.port))), [(1, 11_001), (0, 11_000)]);
+}
+
+#[test]
+fn each_obstacle_is_one_conflict() {
+    type Change = fn(&mut Merge);
+    let cases: [(Change, &str); 11] = [
+        (|it| it.holdings.level += 1, "another state level"),
+        (|it| it.holdings.is_merging = true, "finish that merge first"),
+        (|it| it.groups = None, "--groups merge"),
+        (
+            |it| it.holdings.instances[0].name = instance().name,
+            "both clusters have an instance web1",
+        ),
+        (|it| it.holdings.nodes[0].name = node(2).name, "node node2 is already"),
+        (|it| it.holdings.nodes[1].address = node(2).address, "conflict with existing node node2"),
+        (|it| it.holdings.nodes[1].offline = true, "node node5 is offline"),
+        (|it| it.holdings.cluster.file_storage_dir = "/else".into(), "file_storage_dir is"),
+        (|it| it.holdings.cluster.beparams.vcpus = 7, "beparams/vcpus is 1 here and 7 there"),
+        (
+            |it| it.holdings.instances[0].disk_template = DiskTemplate::SharedFile,
+            "shared directory",
+        ),
+        (|it| it.holdings.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc), "lxc"),
+    ];
+    let rig = with_web1(instance());
+    for (change, expected) in cases {
+        let mut asked = merge(&rig);
+        change(&mut asked);
+        let conflicts = plan(&rig.state, &asked, NOW).expect("planned").0.conflicts;
+        assert!(matches!(&conflicts[..], [one] if one.contains(expected)), "{conflicts:?}");
+    }
+}
+
+#[test]
+fn a_cluster_that_is_in_service_is_not_added() {
+    let rig = Rig::new();
+    let mut asked = merge(&rig);
+    asked.holdings.successor = None;
+    let refusal = plan(&rig.state, &asked, NOW).expect_err("its guests may run");
+    assert_eq!(refusal.message, "cluster east is still in service");
+}
+
+#[test]
+fn a_repository_with_another_key_is_a_conflict() {
+    let repository = |key: &str| {
+        let secrets = [("key".to_owned(), key.to_owned())].into_iter().collect();
+        Repository::new(RepositoryName::new("nfs").expect("valid"), "/backup".into(), secrets)
+    };
+    let mut rig = Rig::new();
+    let set = RepositoryChange::Set(Box::new(repository("ours")));
+    rig.config(&[ConfigDelta::Repository(set)]).expect("new");
+    let mut asked = merge(&rig);
+    asked.holdings.repositories = vec![repository("theirs")];
+    assert_eq!(plan(&rig.state, &asked, NOW).expect("planned").0.conflicts.len(), 1);
+}
+
+/// Why the cluster with `web1` refuses to end after this has happened.
+fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
+    let mut rig = with_web1(instance());
+    let before = rig.state.revision;
+    rig.config(&[change]).expect("accepted");
+    let expected = if is_checked_again { rig.state.revision } else { before };
+    let (successor, epochs) = (successor(&rig), vec![(instance().uuid, instance().run_epoch)]);
+    let ended = rig.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
+    assert_eq!(rig.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
+    ended.err().map(|fault| fault.message)
+}
+
+fn tag(tag: &str) -> ConfigDelta {
+    ConfigDelta::Tags { object: Tagged::Cluster, add: vec![tag.to_owned()], remove: Vec::new() }
+}
+
+#[test]
+fn a_cluster_ends_only_as_it_was_checked_and_with_its_guests_stopped() {
+    let change = InstanceChange::Start { epoch: RunEpoch(9), remember: false };
+    let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
+    let refusals = [
+        refusal_after(start, true),
+        refusal_after(tag("gantry:merge:other"), true),
+        refusal_after(tag("any"), false),
+        refusal_after(tag("any"), true),
+    ];
+    let expected = [
+        Some("instance web1 was created or started meanwhile"),
+        Some("it is taking over another cluster itself"),
+        Some("other jobs are running there"),
+        None,
+    ];
+    assert_eq!(refusals.each_ref().map(Option::as_deref), expected);
+}

@@ -1,0 +1,75 @@
+//! OP_NETWORK_ADD (rows O71, X110).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Address, AddressSet, Network};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NetworkUuid, Serial};
+use gantry_model::opcodes::NetworkAdd;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::tags::{check_tags, sorted_tags};
+use gantry_model::units::Timestamp;
+
+use crate::steps::guest;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, wrong_input};
+
+fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
+    let (mut pools, mut reserved) = (AddressSet::default(), AddressSet::default());
+    pools.extend(op.add_pools.iter().copied());
+    reserved.extend(op.add_reserved_ips.iter().copied());
+    // The network and broadcast addresses. As in Ganeti, an operator can release them.
+    reserved.extend(op.network.iter().flat_map(|net| [net.range().first(), net.range().last()]));
+    Network {
+        uuid,
+        name: op.network_name.clone(),
+        subnet: op.network,
+        gateway: op.gateway,
+        subnet6: op.network6,
+        gateway6: op.gateway6,
+        mac_prefix: op.mac_prefix,
+        pools,
+        reserved,
+        ctime: now,
+        mtime: now,
+        serial: Serial(1),
+        tags: sorted_tags(&op.tags),
+    }
+}
+
+impl LogicalUnit for NetworkAdd {
+    /// The network to be.
+    type Plan = Network;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_tags(&self.tags)
+            .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
+        network(self, NetworkUuid(uuid::Uuid::nil()), Timestamp(0)).check().map_err(wrong_input)
+    }
+
+    /// None: the log refuses a second network of the same name.
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
+        super::check_new_name(state, "network_name", &self.network_name)?;
+        let mut new = network(self, NetworkUuid(guest::derived(facts, "network", 0)), facts.now);
+        let own = state.cluster_addresses().filter(|ip| self.conflicts_check && new.covers(*ip));
+        let own: Vec<Address> = own.collect();
+        new.reserved.extend(own);
+        Ok(new)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
+        Some(Hook::on_master("network-add", HookObject::Network, state))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {
+        super::hook_env(network)
+    }
+
+    fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
+        vec![super::store("add", network, None)]
+    }
+}

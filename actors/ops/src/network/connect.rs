@@ -1,0 +1,77 @@
+//! OP_NETWORK_CONNECT (rows O75, X113).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Address, Nic, NicParams};
+use gantry_model::errors::Fault;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::NetworkConnect;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::Connection;
+use crate::{
+    Hook, HookEnv, HookStates, LogicalUnit, one_stage, some_names, wrong_input, wrong_state,
+};
+
+fn params(op: &NetworkConnect) -> NicParams {
+    NicParams {
+        mode: op.network_mode,
+        link: op.network_link.clone(),
+        vlan: op.network_vlan.clone(),
+    }
+}
+
+impl LogicalUnit for NetworkConnect {
+    type Plan = Connection;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        params(self).check(None, false).map_err(wrong_input)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let found = Connection::find(state, &self.network_name, &self.group_name)?;
+        Ok(one_stage([
+            (LockName::nodegroup(found.group.uuid), LockMode::Exclusive),
+            (LockName::network(found.network.uuid), LockMode::Shared),
+        ]))
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Connection, Fault> {
+        let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
+        let (network, group) = (&plan.network, &plan.group.name);
+        if let Some(NicParams { mode, link, .. }) = &plan.params {
+            plan.lines.push(format!(
+                " - WARNING: Network '{}' is already mapped to group '{group}' ({mode} on {link}); \
+                 nothing was changed",
+                network.name
+            ));
+            return Ok(plan);
+        }
+        let conflicts = |nic: &Nic| {
+            nic.network.is_none() && nic.ip.is_some_and(|ip| network.covers(Address(ip)))
+        };
+        let found = state.instances_in(plan.group.uuid).filter(|it| it.nics.iter().any(conflicts));
+        if let Some(names) = some_names(found.map(|it| &it.name)).filter(|_| self.conflicts_check) {
+            return Err(wrong_state(format!(
+                "these instances of group {group} have addresses of network {} without belonging \
+                 to it: {names}; --no-conflicts-check connects it anyway",
+                network.name
+            )));
+        }
+        plan.params = Some(params(self));
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Connection>) -> Option<Hook> {
+        Connection::hook("network-connect", state, &self.group_name)
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, plan: &Connection) -> HookEnv {
+        plan.hook_env()
+    }
+
+    fn steps(&self, plan: &Connection, _done: &[StepRecord]) -> Vec<Step> {
+        vec![plan.step(format!("connect network {} to {}", plan.network.name, plan.group.name))]
+    }
+}

@@ -1,0 +1,58 @@
+//! OP_NETWORK_DISCONNECT (rows O76, X114).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::NetworkDisconnect;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::Connection;
+use crate::steps::evacuation;
+use crate::{
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, some_names, wrong_state,
+};
+
+impl LogicalUnit for NetworkDisconnect {
+    type Plan = Connection;
+
+    /// The nodes too: an instance that is created on one, or moves there, may need the network.
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let group = Connection::find(state, &self.network_name, &self.group_name)?.group.uuid;
+        Ok(match stage {
+            0 => first_stage([(LockName::nodegroup(group), LockMode::Exclusive)]),
+            _ => last_stage(evacuation::node_locks(state.nodes_in(group).map(|node| node.uuid))),
+        })
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Connection, Fault> {
+        let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
+        let (network, group) = (&plan.network, &plan.group);
+        let users = state.instances_in(group.uuid);
+        let users = users.filter(|it| it.nics.iter().any(|nic| nic.network == Some(network.uuid)));
+        let (network, group) = (&network.name, &group.name);
+        if let Some(names) = some_names(users.map(|instance| &instance.name)) {
+            let text = format!("these instances of group {group} use network {network}: {names}");
+            return Err(wrong_state(text));
+        }
+        if plan.params.take().is_none() {
+            plan.lines
+                .push(format!(" - WARNING: Network '{network}' is not mapped to group '{group}'"));
+        }
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Connection>) -> Option<Hook> {
+        Connection::hook("network-disconnect", state, &self.group_name)
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, plan: &Connection) -> HookEnv {
+        plan.hook_env()
+    }
+
+    fn steps(&self, plan: &Connection, _done: &[StepRecord]) -> Vec<Step> {
+        let (network, group) = (&plan.network.name, &plan.group.name);
+        vec![plan.step(format!("disconnect network {network} from {group}"))]
+    }
+}

@@ -1,0 +1,65 @@
+//! OP_NETWORK_SET_PARAMS (rows O74, X115).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Network;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::NetworkSetParams;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Step, StepRecord};
+
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input, wrong_state};
+
+impl LogicalUnit for NetworkSetParams {
+    /// The network as it is to be, with its old serial.
+    type Plan = Network;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        match *self == Self::new(self.network_name.clone()) {
+            true => Err(wrong_input("Please pass at least one modification")),
+            false => Ok(()),
+        }
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        super::lock(state, &self.network_name)
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
+        let old = state.find_network(&self.network_name)?;
+        let mut new = Network {
+            gateway: self.gateway.map_or(old.gateway, |given| given.0),
+            subnet6: self.network6.map_or(old.subnet6, |given| given.0),
+            gateway6: self.gateway6.map_or(old.gateway6, |given| given.0),
+            mac_prefix: self.mac_prefix.map_or(old.mac_prefix, |given| given.0),
+            ..old.as_ref().clone()
+        };
+        if let Some(range) = self.remove_reserved_ips.iter().find(|range| !old.covers(**range)) {
+            return Err(wrong_input(format!("remove_reserved_ips: {range} is not in the network")));
+        }
+        self.remove_reserved_ips.iter().for_each(|range| new.reserved.remove(*range));
+        self.remove_pools.iter().for_each(|range| new.pools.remove(*range));
+        new.reserved.extend(self.add_reserved_ips.iter().copied());
+        new.pools.extend(self.add_pools.iter().copied());
+        new.check().map_err(wrong_input)?;
+        let (before, after) = (old.external(), new.external());
+        let is_lost = |ip| !new.covers(ip) || (after.contains(ip) && !before.contains(ip));
+        if let Some((ip, owner)) = state.used_addresses(old.uuid).find(|(ip, _)| is_lost(*ip)) {
+            let owner = state.name_of(owner.0).unwrap_or_else(|| "a new instance".into());
+            return Err(wrong_state(format!("IP address {ip} is in use by {owner}")));
+        }
+        Ok(new)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
+        Some(Hook::on_master("network-modify", HookObject::Network, state))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {
+        super::hook_env(network)
+    }
+
+    fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
+        vec![super::store("modify", network, Some(network.serial))]
+    }
+}

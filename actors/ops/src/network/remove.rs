@@ -1,0 +1,44 @@
+//! OP_NETWORK_REMOVE (rows O72, X111).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Network;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::NetworkRemove;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, some_names, wrong_state};
+
+impl LogicalUnit for NetworkRemove {
+    type Plan = Network;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        super::lock(state, &self.network_name)
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
+        let network = state.find_network(&self.network_name)?;
+        match some_names(state.groups_on(network.uuid).map(|group| &group.name)) {
+            Some(groups) => Err(wrong_state(format!(
+                "Network still connected to node groups {groups}; run `gnt-network disconnect {}`",
+                network.name
+            ))),
+            None => Ok(network.as_ref().clone()),
+        }
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
+        Some(Hook::on_master("network-remove", HookObject::Network, state))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, network: &Network) -> HookEnv {
+        super::hook_env(network)
+    }
+
+    fn steps(&self, network: &Network, _done: &[StepRecord]) -> Vec<Step> {
+        let remove = Act::change(ConfigDelta::NetworkRemove { network: network.uuid });
+        vec![Step::new(format!("remove network {}", network.name), remove)]
+    }
+}

@@ -1,0 +1,234 @@
+//! OP_NODE_ADD (rows O22, C106): a node has presented its join token.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Node, NodeTerms, host_of};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::GroupUuid;
+use gantry_model::opcodes::NodeAdd;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+pub use self::again::check_readd;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
+
+mod again;
+
+use self::again::Again;
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The node; `None` if it is a member already: by this very key, or because it comes again.
+    node: Option<Node>,
+    /// A node that comes again.
+    again: Option<Again>,
+}
+
+impl LogicalUnit for NodeAdd {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_address(&self.address)
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(big_lock())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let refuse = |text: &str| Err(Fault::new(FaultCode::Forbidden, text));
+        let Some(token) = state.tokens.get(&self.secret_hash) else {
+            return refuse("the join token is not known to this cluster");
+        };
+        if token.node_name != self.node_name || token.node != self.node_uuid {
+            return refuse("the join token is for another node");
+        }
+        if token.terms != self.terms || token.readd != self.readd {
+            return refuse("the join token was issued with different node options");
+        }
+        if token.has_expired(facts.now) {
+            return refuse("the join token has expired");
+        }
+        match &token.redeemed_by {
+            Some(key) if *key != self.key_hash => {
+                return refuse("the join token has already been used");
+            }
+            Some(_) if state.nodes.contains_key(&self.node_uuid) => {
+                return Ok(Plan { node: None, again: None });
+            }
+            _ => {}
+        }
+        if let Some(change) = &self.readd {
+            let again = Again::decide(self, state, change)?;
+            return Ok(Plan { node: None, again: Some(again) });
+        }
+        let terms = &self.terms;
+        let group = check_terms(state, terms)?;
+        let (uuid, name) = (self.node_uuid, self.node_name.clone());
+        let node = Node {
+            master_candidate: terms.master_capable && state.pool_has_room(),
+            master_capable: terms.master_capable,
+            vm_capable: terms.vm_capable,
+            secondary_ip: terms.secondary_ip,
+            ndparams: terms.ndparams.clone(),
+            hv_state: terms.hv_state.clone(),
+            disk_state: terms.disk_state.clone(),
+            witness: terms.witness,
+            cpu_level: self.cpu_level,
+            ..Node::new(uuid, name, self.address.clone(), group, facts.now)
+        };
+        check_addresses(state, &node)?;
+        Ok(Plan { node: Some(node), again: None })
+    }
+
+    /// Not on the node itself: it becomes a member with the end of this, and cannot be reached
+    /// before.
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let others = state.nodes.keys().copied().filter(|node| *node != self.node_uuid);
+        Some(Hook::on("node-add", HookObject::Node, others.collect()))
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        let (primary, terms) = (host_of(&self.address), &self.terms);
+        let secondary = terms.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
+        HookEnv::about(&self.node_name)
+            .set("NODE_NAME", &self.node_name)
+            .set("NODE_PIP", primary)
+            .set("NODE_SIP", secondary)
+            .flag("MASTER_CAPABLE", terms.master_capable)
+            .flag("VM_CAPABLE", terms.vm_capable)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let redeem = ConfigDelta::TokenRedeem {
+            secret_hash: self.secret_hash.clone(),
+            key_hash: self.key_hash.clone(),
+        };
+        if let Some(again) = &plan.again {
+            return again.steps(&self.node_name, redeem);
+        }
+        let Some(node) = &plan.node else { return Vec::new() };
+        let act = Act::Config(vec![redeem, ConfigDelta::NodeAdd(Box::new(node.clone()))]);
+        let says = format!("* adding node {} to the cluster", node.name);
+        vec![Step::new(format!("add node {}", node.name), act).says(says)]
+    }
+}
+
+/// Whether a node may be like that, as far as it is known before the node comes. Gives its group.
+///
+/// Asked when the token is made, so that whoever adds the node learns it at once, and again when
+/// the node comes, because the cluster may have changed meanwhile.
+pub fn check_terms(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
+    let refuse = |code, text: String| Err(Fault::new(code, text));
+    terms.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
+    let group = group_of(state, terms)?;
+    let Some(secondary) = terms.secondary_ip else {
+        let version =
+            state.cluster.as_ref().and_then(|cluster| cluster.settings.primary_ip_version);
+        if version == Some(6) {
+            let text = "When using a IPv6 primary address, a valid IPv4 address must be given as \
+                        secondary";
+            return refuse(FaultCode::WrongInput, text.into());
+        }
+        if master_has_secondary(state) {
+            return refuse(FaultCode::WrongInput, NO_SECONDARY.into());
+        }
+        return Ok(group);
+    };
+    match state.nodes.values().find(|node| uses(node, secondary)) {
+        Some(node) => Err(conflict(node)),
+        None => Ok(group),
+    }
+}
+
+/// Ganeti wants all nodes alike, and says so.
+const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
+
+fn group_of(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
+    match (terms.group, state.groups.len()) {
+        (Some(group), _) if state.groups.contains_key(&group) => Ok(group),
+        (Some(group), _) => {
+            let text = format!("Node group '{group}' not found");
+            Err(Fault::new(FaultCode::UnknownEntity, text))
+        }
+        (None, 0 | 1) => {
+            let none = || Fault::new(FaultCode::InternalError, "there is no node group");
+            state.groups.keys().next().copied().ok_or_else(none)
+        }
+        (None, _) => {
+            let text = "More than one node group exists. Target group must be specified \
+                        explicitly.";
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+    }
+}
+
+fn master_has_secondary(state: &ClusterState) -> bool {
+    let master = state.master.and_then(|master| state.nodes.get(&master));
+    master.is_some_and(|master| master.own_secondary_ip().is_some())
+}
+
+fn uses(node: &Node, address: IpAddr) -> bool {
+    node.secondary_ip == Some(address) || node.host().parse() == Ok(address)
+}
+
+fn conflict(node: &Node) -> Fault {
+    let text = format!("New node ip address(es) conflict with existing node {}", node.name);
+    Fault::new(FaultCode::ResourceNotUnique, text)
+}
+
+/// Whether a text can be where a daemon is reached.
+pub(super) fn check_address(address: &str) -> Result<(), Fault> {
+    // Debian gives 127.0.1.1 to every host's own name.
+    let is_anybodys = |ip: IpAddr| ip.is_unspecified() || ip == IpAddr::from([127, 0, 1, 1]);
+    match address.rsplit_once(':') {
+        Some((host, _)) if host.parse().is_ok_and(is_anybodys) => {
+            let text = format!("address {address:?} does not identify a machine");
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0) => {
+            Ok(())
+        }
+        _ => {
+            let text = format!("address {address:?} is not of the form host:port");
+            Err(Fault::new(FaultCode::WrongInput, text))
+        }
+    }
+}
+
+/// That no other node has an address of this one. Several may share a host: nodes of a trial run on
+/// one machine, with a port each.
+pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fault> {
+    let primary: Option<IpAddr> = new.host().parse().ok();
+    let taken = |node: &&Arc<Node>| {
+        node.address == new.address || (primary.is_some() && node.own_secondary_ip() == primary)
+    };
+    let mut others = state.nodes.values().filter(|node| node.uuid != new.uuid);
+    others.find(taken).map_or(Ok(()), |node| Err(conflict(node)))
+}
+
+/// The addresses of a node that has come.
+pub(crate) fn check_addresses(state: &ClusterState, new: &Node) -> Result<(), Fault> {
+    check_not_taken(state, new)?;
+    check_secondary(state, new)
+}
+
+/// That a new node has a second address if the others do.
+fn check_secondary(state: &ClusterState, new: &Node) -> Result<(), Fault> {
+    let text = match (master_has_secondary(state), new.own_secondary_ip().is_some()) {
+        (false, true) => "The master has no secondary ip but the new node has one",
+        (true, false) => NO_SECONDARY,
+        (true, true) | (false, false) => return Ok(()),
+    };
+    Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,101 @@
+//! What units share that ask nodes for a list and change nothing.
+
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::nice_key;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::Node;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::Millis;
+
+use crate::one_stage;
+
+/// The nodes that are asked, in the order of their names.
+pub(crate) struct Asked<'a>(Vec<&'a Arc<Node>>);
+
+impl<'a> Asked<'a> {
+    /// The named ones, or all. One that is offline is not asked.
+    pub(crate) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
+        let named = |name: &NodeName| {
+            state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
+        };
+        let mut nodes: Vec<&Arc<Node>> = match names.is_empty() {
+            true => state.nodes.values().collect(),
+            false => names.iter().map(named).collect::<Result<_, _>>()?,
+        };
+        nodes.retain(|node| !node.offline);
+        nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
+        nodes.dedup_by_key(|node| node.uuid);
+        Ok(Self(nodes))
+    }
+
+    pub(crate) fn locks(&self) -> LockStage {
+        one_stage(self.0.iter().map(|node| (LockName::node(node.uuid), LockMode::Shared)))
+    }
+
+    pub(crate) fn queries(&self, query: &FactQuery) -> Vec<(NodeUuid, FactQuery)> {
+        self.0.iter().map(|node| (node.uuid, query.clone())).collect()
+    }
+
+    /// What they have said, and a line for each that could not.
+    pub(crate) fn answers<'f, T>(
+        &self,
+        facts: &'f Facts,
+        question: &Question<T>,
+    ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
+        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        for node in self.0.iter().copied() {
+            match facts.get(node.uuid, question.query()) {
+                Some(Fact::No { reason } | Fact::Unreachable { reason }) => {
+                    let name = &node.name;
+                    let what = match question.query() {
+                        FactQuery::OsDefinitions => "OS definitions",
+                        FactQuery::Exports => "the list of exports",
+                        _ => "storage data",
+                    };
+                    silent.push(format!(" - WARNING: Can't get {what} from node {name}: {reason}"));
+                }
+                answer => {
+                    let answer = answer.and_then(|answer| question.read(answer));
+                    answers.extend(answer.map(|answer| (node.as_ref(), answer)));
+                }
+            }
+        }
+        (answers, silent)
+    }
+}
+
+/// A step that only says these lines; none if there is nothing to say.
+pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
+    if lines.is_empty() {
+        return Vec::new();
+    }
+    let nothing = Act::Wait { duration: Millis(0) };
+    vec![Step::new("report the nodes that did not answer", nothing).says(lines.join("\n"))]
+}
+
+/// Refuses columns that there are not.
+pub(crate) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Fault> {
+    let unknown: Vec<&str> =
+        wanted.iter().map(String::as_str).filter(|field| !known.contains(field)).collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let text = format!("Unknown output fields selected: {}", unknown.join(","));
+    Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// A node that can be told to do something.
+pub(crate) fn usable<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Arc<Node>, Fault> {
+    let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
+    match node.offline {
+        true => Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline"))),
+        false => Ok(node),
+    }
+}

@@ -1,0 +1,133 @@
+//! OP_NODE_EVACUATE (rows O30, S144 to S148).
+//!
+//! A migration leaves the secondary replicas on the node. So a complete evacuation moves the
+//! guests, and submits another evacuation for the replicas, which waits for these moves.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
+use gantry_model::errors::Fault;
+use gantry_model::ids::{JobId, NodeUuid};
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::{
+    Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest, SubmittedJobs,
+};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+
+use super::find;
+use crate::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::follow_ups::FollowUps;
+use crate::steps::mirror::check_usable;
+use crate::steps::{evacuation, guest};
+use crate::{LogicalUnit, one_stage, some_names, wrong_input};
+
+fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+    let node = find(state, &op.node_name)?.uuid;
+    let (mode, leaves): (_, fn(&Instance) -> Option<NodeUuid>) = match op.mode {
+        EvacuationMode::SecondaryOnly => (op.mode, |it| it.secondary),
+        _ => (EvacuationMode::PrimaryOnly, |it| Some(it.primary)),
+    };
+    let all = state.instances.values().map(AsRef::as_ref);
+    let instances = all.filter(|it| leaves(it) == Some(node)).collect();
+    Ok(Leaving { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
+}
+
+/// All secondary replicas go to the node that is named.
+fn to_one_node(
+    state: &ClusterState,
+    leaving: Leaving<'_>,
+    target: &NodeName,
+) -> Result<FollowUps, Fault> {
+    let (node, mut plan) = (find(state, target)?, FollowUps::default());
+    check_usable(node)?;
+    let own = leaving.instances.iter().filter(|it| it.primary == node.uuid);
+    if let Some(names) = some_names(own.map(|instance| &instance.name)) {
+        return Err(wrong_input(format!("remote_node: {target} is the primary node of {names}")));
+    }
+    for instance in leaving.instances {
+        let primary = guest::primary(state, instance)?.name.clone();
+        evacuation::add_job(&mut plan, state, (instance, &[primary, target.clone()]), false);
+    }
+    Ok(plan)
+}
+
+/// The second half of a complete evacuation, if the node has or will have secondary replicas.
+fn add_replicas(
+    op: &NodeEvacuate,
+    state: &ClusterState,
+    plan: &mut FollowUps,
+) -> Result<(), Fault> {
+    let node = find(state, &op.node_name)?.uuid;
+    let mut mirrored = state.instances.values().filter(|it| it.secondary.is_some());
+    if !mirrored.any(|instance| instance.nodes().any(|own| own == node)) {
+        return Ok(());
+    }
+    if plan.jobs.is_empty() {
+        plan.lines.clear();
+    }
+    let mut rest =
+        OpRequest::from(NodeEvacuate { mode: EvacuationMode::SecondaryOnly, ..op.clone() });
+    let after = |back| Dependency { job: JobId(0), states: Vec::new(), back: Some(back) };
+    rest.common.depends = (1..).take(plan.jobs.len()).map(after).collect();
+    plan.lines.push(format!(" - INFO: A last job moves the replicas off node {}", op.node_name));
+    plan.add(rest);
+    Ok(())
+}
+
+impl LogicalUnit for NodeEvacuate {
+    type Plan = FollowUps;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.remote_node.is_some() && self.mode != EvacuationMode::SecondaryOnly {
+            return Err(wrong_input("remote_node: only secondary replicas can go to one node"));
+        }
+        if self.remote_node.as_ref() == Some(&self.node_name) {
+            return Err(wrong_input("remote_node: must not be the node that is evacuated"));
+        }
+        check_iallocator(self.iallocator.as_ref(), &[&self.remote_node])
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let node = find(state, &self.node_name)?.uuid;
+        Ok(one_stage(evacuation::node_locks(std::iter::once(node))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        node_queries(self.iallocator.as_ref(), state)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if self.remote_node.is_some() {
+            return Vec::new();
+        }
+        evacuation::more_facts(self.iallocator.as_ref(), state, facts, leaving(self, state))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
+        let leaving = leaving(self, state)?;
+        let mut plan = match &self.remote_node {
+            Some(target) => to_one_node(state, leaving, target)?,
+            None => evacuation::plan(self.iallocator.as_ref(), (state, facts), leaving, false)?,
+        };
+        if self.mode == EvacuationMode::All {
+            add_replicas(self, state, &mut plan)?;
+        }
+        let ops = plan.jobs.iter_mut().flat_map(|job| &mut job.ops);
+        for request in ops {
+            if let OpCode::InstanceReplaceDisks(op) = &mut request.op {
+                op.early_release = self.early_release;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn steps(&self, plan: &FollowUps, _done: &[StepRecord]) -> Vec<Step> {
+        plan.steps()
+    }
+
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
+    }
+}

@@ -1,0 +1,97 @@
+//! OP_NODE_QUERY_STORAGE (rows O24, C118, S155, S156): where nodes keep disks, and what is free
+//! there.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::nice_key;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::NodeQueryStorage;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::storage_units::{StorageKind, StorageUnit};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::asked::{Asked, check_fields, warnings};
+use crate::LogicalUnit;
+use crate::steps::guest;
+
+/// What was found.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    kind: StorageKind,
+    units: Vec<(NodeName, StorageUnit)>,
+    /// Nodes that could not be asked, and why.
+    silent: Vec<String>,
+}
+
+/// The kind that was asked for, or that of the cluster's default template.
+fn kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKind, Fault> {
+    let cluster = guest::cluster(state)?;
+    let default = || cluster.enabled_disk_templates.first().copied();
+    let kind = op.storage_type.or_else(|| default().and_then(StorageKind::of_template));
+    kind.ok_or_else(|| {
+        let kinds = StorageKind::ALL.map(StorageKind::as_str).join(", ");
+        let text = format!(
+            "nodes cannot list the storage of the default disk template; name one of these types: \
+             {kinds}"
+        );
+        Fault::new(FaultCode::WrongInput, text)
+    })
+}
+
+impl LogicalUnit for NodeQueryStorage {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let known = ["node", "type", "name", "size", "used", "free", "allocatable"];
+        check_fields(&self.output_fields, &known)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        Asked::of(&self.nodes, state).map(|asked| asked.locks())
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let query = FactQuery::StorageUnits(kind(self, state)?);
+        Asked::of(&self.nodes, state).map(|asked| asked.queries(&query))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let kind = kind(self, state)?;
+        let asked = Asked::of(&self.nodes, state)?;
+        let (answers, silent) = asked.answers(facts, &Question::storage_units(kind));
+        let mut units = Vec::new();
+        for (node, found) in answers {
+            let is_meant =
+                |unit: &&StorageUnit| self.name.as_ref().is_none_or(|it| *it == unit.name);
+            let mut found: Vec<&StorageUnit> = found.iter().filter(is_meant).collect();
+            found.sort_by_cached_key(|unit| nice_key(&unit.name));
+            units.extend(found.into_iter().map(|unit| (node.name.clone(), unit.clone())));
+        }
+        Ok(Plan { kind, units, silent })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        warnings(&plan.silent)
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let row = |(node, unit): &(NodeName, StorageUnit)| -> Vec<Value> {
+            let cell = |field: &String| match field.as_str() {
+                "node" => json!(node),
+                "type" => json!(plan.kind.as_str()),
+                "name" => json!(unit.name),
+                "size" => json!(unit.size.0),
+                "used" => json!(unit.used.0),
+                "free" => json!(unit.free.0),
+                _ => json!(unit.allocatable),
+            };
+            self.output_fields.iter().map(cell).collect()
+        };
+        Ok(plan.units.iter().map(row).collect())
+    }
+}

@@ -1,0 +1,29 @@
+//! Units on nodes.
+
+mod add;
+pub(super) mod asked;
+mod evacuate;
+mod list_storage;
+mod migrate;
+mod modify;
+mod modify_storage;
+mod power;
+mod powercycle;
+mod promoted;
+mod remove;
+mod repair_storage;
+mod restricted_command;
+mod volumes;
+
+pub(crate) use add::check_addresses;
+pub use add::{check_readd, check_terms};
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::Node;
+use gantry_model::errors::Fault;
+use gantry_model::names::NodeName;
+pub(crate) use promoted::Promoted;
+
+/// A node by its name.
+pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {
+    state.node_by_name(name).map(AsRef::as_ref).ok_or_else(|| not_known("Node", name.as_str()))
+}

@@ -1,0 +1,262 @@
+//! OP_NODE_SET_PARAMS (rows O27, C113, P30 to P39): flags, addresses and parameters of a node.
+//!
+//! What becomes of the log when a node is a candidate, or none any more, is the leader's business
+//! ([`gantry_master::duties::holders`]). The opcode waits for it, so that the operator knows when the node
+//! may be switched off.
+
+mod returned;
+mod role;
+mod secondary;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::{
+    Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters,
+    check_states,
+};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::opcodes::{NodeSetParams, ParameterChange};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use self::returned::OldGuest;
+use self::role::{Case, might_demote};
+use super::add::{check_address, check_not_taken};
+use super::promoted::{self, Promoted};
+use crate::steps::parameters::merged_states;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, need, one_stage};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    node: NodeUuid,
+    serial: Serial,
+    change: NodeChange,
+    promoted: Promoted,
+    /// Whether its part in the log changes.
+    awaits: bool,
+    /// Whether it has one afterwards.
+    holds: bool,
+    /// Whether it was offline. It may then still have the role that it had before.
+    returns: bool,
+    /// For the job's log.
+    lines: Vec<String>,
+    /// Names and values of what changes, as the command prints them.
+    result: Vec<(String, String)>,
+    /// Guests that end before the node is used again.
+    old_guests: Vec<OldGuest>,
+}
+
+impl LogicalUnit for NodeSetParams {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+        if self.changes_nothing() {
+            return refuse("Please pass at least one modification".into());
+        }
+        // Ganeti counts the two capabilities too, and so refuses what its remote API shows (X26).
+        let flags = [self.offline, self.master_candidate, self.drained];
+        if flags.into_iter().filter(|flag| *flag == Some(true)).count() > 1 {
+            return refuse("Can't set the node into more than one state at the same time".into());
+        }
+        self.address.as_deref().map_or(Ok(()), check_address)?;
+        let wrong = |error: NodeTermsError| Fault::new(FaultCode::WrongInput, error.to_string());
+        if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
+            return Err(wrong(NodeTermsError::SecondaryIp(address)));
+        }
+        if let Some(changes) = &self.ndparams {
+            change_own_parameters(&NodeOverrides::default(), changes).map_err(wrong)?;
+        }
+        let none = States::new();
+        let hv_state = self.hv_state.as_ref().unwrap_or(&none);
+        check_states(hv_state, self.disk_state.as_ref().unwrap_or(&none)).map_err(wrong)
+    }
+
+    /// All nodes where another may become a candidate: its flags change too.
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let node = find(self, state)?;
+        let levels = match self.auto_promote && might_demote(self) {
+            true => [LockLevel::Node, LockLevel::NodeRes].map(LockName::set),
+            false => [LockName::node(node.uuid), LockName::node_res(node.uuid)],
+        };
+        let nodes = levels.map(|name| (name, LockMode::Exclusive)).into_iter();
+        let comes_back = Case { op: self, state, node }.brings_back();
+        let beside = returned::locks(state, node).filter(|_| comes_back);
+        Ok(one_stage(beside.chain(nodes)))
+    }
+
+    /// A node that comes back must be there (P35); one that goes out of use should run nothing.
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let node = find(self, state)?;
+        let case = Case { op: self, state, node };
+        let asked = match case.brings_back() {
+            true => vec![FactQuery::Node, FactQuery::Guests],
+            false if case.leaves_guests() => vec![FactQuery::Guests],
+            false => Vec::new(),
+        };
+        Ok(asked.into_iter().map(|query| (node.uuid, query)).collect())
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let Ok(node) = find(self, state) else { return Vec::new() };
+        match (Case { op: self, state, node }).brings_back() {
+            true => returned::more_facts(state, facts, node),
+            false => Vec::new(),
+        }
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let node = find(self, state)?;
+        let case = Case { op: self, state, node };
+        case.check_flags()?;
+        let old = node.role();
+        let (new, mut lines) = case.new_role();
+        let mut old_guests = Vec::new();
+        if case.leaves_guests() {
+            returned::check_idle(state, facts, node)?;
+        }
+        if case.brings_back() {
+            need(facts, node, &Question::node()).map_err(|fault| {
+                let text = format!(
+                    "Node {} is being de-offlined but fails to report its version: {}",
+                    node.name, fault.message
+                );
+                Fault::new(FaultCode::WrongState, text)
+            })?;
+            old_guests = returned::old_guests(state, facts, node)?;
+        }
+        lines.extend(secondary::check(self, state, node)?);
+        let promoted = match self.auto_promote && might_demote(self) {
+            true => Promoted::without(state, &BTreeSet::from([node.uuid])),
+            false => Promoted::default(),
+        };
+        lines.extend(promoted.line());
+        let change = requested_change(&case, new)?;
+        let mut changed = node.clone();
+        change.make(&mut changed);
+        if self.address.is_some() {
+            check_not_taken(state, &changed)?;
+            lines.push(format!(
+                " - WARNING: The address is not checked. Restart the daemon of node {}, and make \
+                 sure that `gnt-node list` shows it",
+                node.name
+            ));
+        }
+        lines.extend(promoted.warning(state, node.uuid, Some(&changed)));
+        let awaits = node.is_to_hold_log() != changed.is_to_hold_log();
+        let result = shown(self, old, new);
+        Ok(Plan {
+            node: node.uuid,
+            serial: node.serial,
+            change,
+            promoted,
+            awaits,
+            holds: changed.is_to_hold_log(),
+            returns: case.brings_back(),
+            lines,
+            result,
+            old_guests,
+        })
+    }
+
+    /// A node has no say in what takes it out of use or takes rights from it, which Ganeti asks it
+    /// about: one that is broken, or in the wrong hands, could not be got rid of.
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let node = find(self, state).ok()?.uuid;
+        let is_asked = !might_demote(self) && self.vm_capable != Some(false);
+        let is_told = self.offline != Some(true);
+        let with = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
+        let (pre, post) = (with(is_asked.then_some(node)), with(is_told.then_some(node)));
+        Some(Hook { pre, ..Hook::on("node-modify", HookObject::Node, post) })
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        HookEnv::about(&self.node_name)
+            .choice("MASTER_CANDIDATE", self.master_candidate)
+            .choice("OFFLINE", self.offline)
+            .choice("DRAINED", self.drained)
+            .choice("MASTER_CAPABLE", self.master_capable)
+            .choice("VM_CAPABLE", self.vm_capable)
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let name = &self.node_name;
+        let (node, expected) = (plan.node, Some(plan.serial));
+        let change = Box::new(plan.change.clone());
+        let mut deltas = vec![ConfigDelta::NodeChange { node, expected, change }];
+        deltas.extend(plan.promoted.deltas());
+        let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
+        let modify = Step::new(format!("modify node {name}"), Act::Config(deltas));
+        let mut steps = returned::steps(node, name, &plan.old_guests);
+        steps.push(modify.says_if(lines).settles());
+        if plan.awaits {
+            let holds = plan.holds || plan.change.role == Some(NodeRole::Candidate);
+            steps.push(promoted::await_holder(node, name.as_str(), holds));
+        } else if plan.returns {
+            let name = format!("wait for node {name} to take its role");
+            steps.push(Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail());
+        }
+        steps.extend(plan.promoted.steps());
+        steps
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.result.iter().cloned().map(ParameterChange::from).collect())
+    }
+}
+
+fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault> {
+    let Case { op, node, .. } = case;
+    let ndparams =
+        op.ndparams.as_ref().map(|changes| change_own_parameters(&node.ndparams, changes));
+    Ok(NodeChange {
+        role: (role != node.role()).then_some(role),
+        address: op.address.clone(),
+        cpu_level: None,
+        master_capable: op.master_capable,
+        vm_capable: op.vm_capable,
+        secondary_ip: op.secondary_ip,
+        ndparams: ndparams.transpose().map_err(crate::wrong_input)?,
+        hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
+        // A node that comes back has answered, so it has power.
+        powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
+        disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
+        witness: op.witness,
+    })
+}
+
+fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fault> {
+    let found = state.node_by_name(&op.node_name);
+    found.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
+}
+
+/// What Ganeti answers: flags and addresses that were set, and the flags of roles that differ.
+fn shown(op: &NodeSetParams, old: NodeRole, new: NodeRole) -> Vec<(String, String)> {
+    let python = |flag| if flag { "True" } else { "False" };
+    let mut shown = Vec::new();
+    let flags = [
+        ("master_capable", op.master_capable),
+        ("vm_capable", op.vm_capable),
+        ("witness", op.witness),
+    ];
+    for (name, flag) in flags {
+        shown.extend(flag.map(|flag| (name.to_owned(), python(flag).to_owned())));
+    }
+    shown.extend(op.secondary_ip.map(|ip| ("secondary_ip".to_owned(), ip.to_string())));
+    shown.extend(op.address.clone().map(|address| ("address".to_owned(), address)));
+    let differ = old.flags().into_iter().zip(new.flags()).filter(|(old, new)| old != new);
+    shown.extend(differ.map(|(_, (name, flag))| (name.to_owned(), python(flag).to_owned())));
+    shown
+}
+
+#[cfg(test)]
+mod tests;

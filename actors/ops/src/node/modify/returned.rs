@@ -1,0 +1,250 @@
+//! The guests of a node that goes out of use, or comes back.
+//!
+//! A node that is marked offline is left alone by everybody, so nothing should run there. While it
+//! is offline other nodes may take its instances over. What it still runs of them must end before
+//! anybody counts on the node again, unless it is all that runs of the instance.
+
+use std::sync::Arc;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Fencing;
+use gantry_model::config::{AdminState, Instance, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::rpc::calls::InstanceStop;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::report::{GuestReport, GuestState};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::need;
+use crate::steps::guest;
+
+/// Most instances that a refusal names. More would bury what to do.
+const NAMED_MAX: usize = 5;
+
+/// A guest that is not the instance any more.
+#[derive(Serialize, Deserialize)]
+pub(super) struct OldGuest {
+    /// What it is called.
+    name: String,
+    /// What ends it, and no other.
+    stop: InstanceStop,
+}
+
+/// The instances that may have been on the node when it was given up.
+pub(super) fn locks(
+    state: &ClusterState,
+    node: &Node,
+) -> impl Iterator<Item = (LockName, LockMode)> {
+    let beside = state.instances.values().filter(|i| i.secondary == Some(node.uuid));
+    beside.map(|instance| (LockName::instance(&instance.name), LockMode::Exclusive))
+}
+
+/// Refuses to leave a node alone that runs guests. One that does not answer is down, or nobody can
+/// ask it to stop them.
+pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Result<(), Fault> {
+    let Some(guests) = facts.answer(node.uuid, &Question::guests()) else { return Ok(()) };
+    let mut names: Vec<&str> = guests
+        .iter()
+        .filter(|report| report.state != GuestState::Shutdown)
+        .filter(|report| state.instances.contains_key(&report.instance))
+        .map(|report| report.name.as_str())
+        .collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    names.sort_unstable();
+    let (name, n_guests, more) = (&node.name, names.len(), names.len().saturating_sub(NAMED_MAX));
+    names.truncate(NAMED_MAX);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let text = format!(
+        "Node {name} is up and runs {n_guests} instance(s): {}{more}; move them with \
+         `gnt-instance migrate` or `gnt-instance failover`, or shut them down first; --force \
+         marks the node offline anyway, and they keep running",
+        names.join(", ")
+    );
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// What a node runs of instances that have gone elsewhere, or that are there no more.
+fn gone<'a>(
+    state: &'a ClusterState,
+    facts: &'a Facts,
+    node: &'a Node,
+) -> impl Iterator<Item = (&'a GuestReport, Option<&'a Arc<Instance>>)> {
+    let guests = facts.answer(node.uuid, &Question::guests()).map_or(&[][..], Vec::as_slice);
+    let with_instance = guests.iter().map(|guest| (guest, state.instances.get(&guest.instance)));
+    with_instance.filter(|(_, instance)| instance.is_none_or(|i| i.primary != node.uuid))
+}
+
+/// Asks the new nodes of these instances whether they run there.
+pub(super) fn more_facts(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let elsewhere = gone(state, facts, node).filter_map(|(_, instance)| instance);
+    elsewhere.map(|instance| (instance.primary, guest::guest_query(instance))).collect()
+}
+
+/// Whether a guest is all that runs of an instance that should run.
+fn check_copy(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    if instance.admin_state != AdminState::Up {
+        return Ok(());
+    }
+    let home = guest::primary_even_if_offline(state, instance)?;
+    let runs = guest::running(facts, instance, home)?;
+    if runs.is_some_and(|report| report.state != GuestState::Shutdown) {
+        return Ok(());
+    }
+    let (name, node, home) = (&instance.name, &node.name, &home.name);
+    let text = format!(
+        "Instance {name} should run on node {home}, but runs only on node {node}. Bringing {node} \
+         online would kill it. Shut it down cleanly first with `gnt-instance shutdown {name}`, \
+         then start it with `gnt-instance startup {name}`"
+    );
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// Those that it runs and should not.
+pub(super) fn old_guests(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+) -> Result<Vec<OldGuest>, Fault> {
+    need(facts, node, &Question::guests())?;
+    let alive = gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Shutdown);
+    for (_, instance) in alive {
+        instance.map_or(Ok(()), |instance| check_copy(state, facts, node, instance))?;
+    }
+    // `migrate --cleanup` fetches the memory that such a guest still has.
+    let outdated = gone(state, facts, node).filter(|(it, _)| it.state != GuestState::Leaving);
+    let old = outdated.map(|(report, _)| {
+        let instance = state.instances.get(&report.instance);
+        let stop = InstanceStop {
+            instance: report.instance,
+            hypervisor: report.hypervisor,
+            timeout: Millis(0),
+            epoch: Some(report.epoch),
+            disks: instance.map(|instance| instance.volumes(node.uuid)).unwrap_or_default(),
+        };
+        OldGuest { name: report.name.to_string(), stop }
+    });
+    let mut old: Vec<_> = old.collect();
+    // Its guest has ended, but a mapping that Ceph has blocklisted must not be used again.
+    for instance in state
+        .instances
+        .values()
+        .filter(|instance| instance.disk_template.features().fencing == Fencing::Blocklist)
+        .filter(|instance| instance.unstopped.contains(&node.uuid))
+    {
+        if old.iter().all(|guest| guest.stop.instance != instance.uuid) {
+            let stop = InstanceStop {
+                instance: instance.uuid,
+                hypervisor: instance.hypervisor(),
+                timeout: Millis(0),
+                epoch: None,
+                disks: instance.volumes(node.uuid),
+            };
+            old.push(OldGuest { name: instance.name.to_string(), stop });
+        }
+    }
+    Ok(old)
+}
+
+/// Ends them; each is named.
+pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> Vec<Step> {
+    let step = |guest: &OldGuest| {
+        let name = &guest.name;
+        let act = Act::call(node, guest.stop.clone());
+        if guest.stop.epoch.is_none() {
+            return Step::new(format!("release the disks of instance {name}"), act);
+        }
+        Step::new(format!("stop an outdated guest of instance {name}"), act).says(format!(
+            " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
+             killing it"
+        ))
+    };
+    old.iter().map(step).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::config::AdminState;
+    use gantry_model::errors::FaultCode;
+    use gantry_model::ids::RunEpoch;
+    use gantry_model::opcodes::NodeSetParams;
+
+    use crate::rig::node_id;
+    use crate::samples::{modify_node, with_mirrored, with_old_guest};
+
+    fn bring_back() -> NodeSetParams {
+        NodeSetParams { offline: Some(false), ..modify_node(2) }
+    }
+
+    // covers: I19 P35
+    #[test]
+    fn what_a_node_still_runs_of_an_instance_that_has_gone_elsewhere_is_named_and_ended() {
+        let mut rig = with_old_guest();
+        let names = rig.step_names(bring_back());
+        assert_eq!(names[..2], ["stop an outdated guest of instance web1", "modify node node2"]);
+        let locks = rig.locks(bring_back()).concat();
+        assert!(locks.contains(&"instance/web1 Hold(Exclusive)".to_owned()), "{locks:?}");
+        rig.run(bring_back());
+        assert!(rig.nodes.guests.is_empty());
+        assert!(!rig.state.nodes[&node_id(2)].offline);
+    }
+
+    #[test]
+    fn what_still_belongs_there_runs_on() {
+        let mut rig = with_mirrored();
+        rig.change_node(2, |node| node.offline = true);
+        rig.run(bring_back());
+        let guest = rig.nodes.guests.values().next().expect("it runs on");
+        assert_eq!(guest.epoch, RunEpoch(1));
+    }
+
+    #[test]
+    fn the_only_running_copy_of_an_instance_is_not_ended() {
+        let mut rig = with_old_guest();
+        rig.mark(AdminState::Up);
+        let (code, text) = rig.refusal(bring_back());
+        assert_eq!(code, FaultCode::WrongState);
+        assert!(text.contains("should run on node node3, but runs only on node node2"), "{text}");
+        assert!(text.contains("`gnt-instance shutdown web1`"), "{text}");
+    }
+
+    #[test]
+    fn a_guest_that_has_shut_down_does_not_keep_its_node_offline() {
+        let mut rig = with_old_guest();
+        rig.mark(AdminState::Up);
+        for guest in rig.nodes.guests.values_mut() {
+            guest.state = super::GuestState::Shutdown;
+        }
+        rig.run(bring_back());
+        assert!(!rig.state.nodes[&node_id(2)].offline);
+    }
+
+    #[test]
+    fn a_node_that_runs_guests_is_not_left_alone() {
+        let mut rig = with_mirrored();
+        let leave = || NodeSetParams { offline: Some(true), ..modify_node(2) };
+        let (code, text) = rig.refusal(leave());
+        assert_eq!(code, FaultCode::WrongState);
+        assert!(text.starts_with("Node node2 is up and runs 1 instance(s): web1;"), "{text}");
+        let forced = NodeSetParams { force: true, ..leave() };
+        assert_eq!(rig.step_names(forced)[0], "modify node node2");
+        rig.silent.insert(node_id(2));
+        rig.run(leave());
+        assert!(rig.state.nodes[&node_id(2)].offline);
+    }
+}

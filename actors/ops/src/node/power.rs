@@ -1,0 +1,293 @@
+//! OP_OOB_COMMAND (rows O19, C115, C124, P38, X201): the power and the health of machines, by the
+//! helper of the site.
+//!
+//! The helper runs on the master, one machine after the other in the order of their names. One that
+//! cannot be asked does not keep others from it; the answer says of each how it went. The power
+//! that was switched is noted. Deliberately absent: taking a node out of use before it is switched
+//! off, which is an opcode of its own; only one that is proven dead goes with its power.
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::nice_key;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::{Node, NodeChange, NodeRole};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::names::NodeName;
+use gantry_model::oob::{OobAction, OobAnswer};
+use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
+use gantry_model::rpc::calls::{Answered, NodeOob};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+use crate::{LogicalUnit, one_stage};
+
+/// How often a machine that was switched off is looked at until it is off. With the pause between
+/// that is half a minute, longer than a shutdown by the button's grace takes; a machine that is on
+/// after it was not switched off. More only delays that insight.
+const LOOKS_MAX: u32 = 10;
+
+/// Pause between two looks. Managements answer in about a second; lower keeps them busy.
+const LOOK_PAUSE: Millis = Millis(3_000);
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// Who runs the helper.
+    master: NodeUuid,
+    machines: Vec<Machine>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Machine {
+    node: NodeUuid,
+    name: NodeName,
+    /// Its helper, if it has one.
+    program: Option<String>,
+}
+
+impl LogicalUnit for OobCommand {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+        let longest = OOB_TIMEOUT_MAX.0 / 1000;
+        if self.timeout.0.0 == 0 || self.timeout.0 > OOB_TIMEOUT_MAX {
+            return refuse(format!("the helper's timeout must be from 1 to {longest} seconds"));
+        }
+        if self.power_delay.0 > OOB_TIMEOUT_MAX {
+            return refuse(format!("the pause between machines exceeds {longest} seconds"));
+        }
+        if self.prove && (self.command != OobAction::PowerOff || self.node_names.is_empty()) {
+            return refuse("only a power-off of named nodes can be confirmed".into());
+        }
+        Ok(())
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        if self.prove {
+            return Ok(one_stage([]));
+        }
+        let names = match self.node_names.is_empty() {
+            true => vec![LockName::set(LockLevel::Node)],
+            false => named(self, state)?.into_iter().map(|n| LockName::node(n.uuid)).collect(),
+        };
+        Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
+    }
+
+    /// Whether a machine is silent still: the job may have waited.
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let asked = if self.prove { named(self, state)? } else { Vec::new() };
+        Ok(asked.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let Some(master) = state.master else {
+            return Err(Fault::new(FaultCode::WrongState, "the cluster has no master"));
+        };
+        let mut nodes = match self.node_names.is_empty() {
+            true => state.nodes.values().map(AsRef::as_ref).collect(),
+            false => named(self, state)?,
+        };
+        if self.command.ends_guests() {
+            match nodes.iter().find(|node| node.uuid == master) {
+                Some(node) if !self.node_names.is_empty() => {
+                    return refuse_master(self, state, node);
+                }
+                _ => nodes.retain(|node| node.uuid != master),
+            }
+        }
+        nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
+        let must_be_offline = self.command == OobAction::PowerOff && !self.ignore_status;
+        if let Some(node) = nodes.iter().find(|node| must_be_offline && !node.offline) {
+            let text =
+                format!("Cannot power off node {} because it is not marked offline", node.name);
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        let machine = |node: &Node| Machine {
+            node: node.uuid,
+            name: node.name.clone(),
+            program: state.oob_program(node).map(str::to_owned),
+        };
+        let machines: Vec<Machine> = nodes.into_iter().map(machine).collect();
+        if self.prove {
+            machines.iter().try_for_each(|machine| check_provable(facts, machine))?;
+        }
+        let steps_max = machines.len() * steps_of_one(self);
+        if steps_max > STEPS_MAX as usize {
+            let text = format!("{} machines are too many for one opcode", machines.len());
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
+        Ok(Plan { master, machines })
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        Walk::over(self, plan, done).steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        let told = Walk::over(self, plan, done).told;
+        let answers = plan.machines.iter().zip(&told);
+        let unproven = |(_, told): &(&Machine, &OobOutcome)| !matches!(told, OobOutcome::Done(_));
+        if let Some((machine, _)) = answers.clone().find(unproven).filter(|_| self.prove) {
+            let text = format!(
+                "node {} is not confirmed to be off: see the helper's output in the job log",
+                machine.name
+            );
+            return Err(Fault::new(FaultCode::EnvironmentError, text));
+        }
+        Ok(answers
+            .map(|(machine, outcome)| OobReport {
+                node: machine.name.clone(),
+                outcome: outcome.clone(),
+            })
+            .collect())
+    }
+}
+
+/// The nodes that are named, each once.
+fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
+    let mut seen = BTreeSet::new();
+    let mut nodes = Vec::new();
+    for name in &op.node_names {
+        let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
+        if seen.insert(node.uuid) {
+            nodes.push(node.as_ref());
+        }
+    }
+    Ok(nodes)
+}
+
+/// Whoever runs the helper cannot tell how it went.
+fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
+    let (name, command) = (&master.name, op.command);
+    let instead = match state.oob_program(master) {
+        Some(program) => format!(
+            "run '{program} {command} {name}' if you want to operate on the master regardless"
+        ),
+        None => "it does not support out-of-band operations".to_owned(),
+    };
+    let text =
+        format!("Operating on the master node {name} is not allowed for {command}; {instead}");
+    Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// Whether a machine may be taken for dead: it does not answer, and somebody else can say.
+fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
+    let name = &machine.name;
+    let text = match facts.get(machine.node, &FactQuery::Node) {
+        Some(Fact::Unreachable { .. }) if machine.program.is_some() => return Ok(()),
+        Some(Fact::Unreachable { .. }) => {
+            format!("Gantry cannot confirm that node {name} is off: it has no oob_program")
+        }
+        _ => format!("node {name} answers: it is not switched off"),
+    };
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// Most steps for one machine.
+fn steps_of_one(op: &OobCommand) -> usize {
+    // The call, a note and a pause; a look has a pause as well.
+    if op.prove { 2 + 2 * LOOKS_MAX as usize } else { 3 }
+}
+
+/// Goes over the machines as far as is known how it went: what comes next follows from that.
+struct Walk<'a> {
+    op: &'a OobCommand,
+    master: NodeUuid,
+    done: &'a [StepRecord],
+    /// Those that are done, and the next.
+    steps: Vec<Step>,
+    /// Of the machines that are done with.
+    told: Vec<OobOutcome>,
+}
+
+impl<'a> Walk<'a> {
+    fn over(op: &'a OobCommand, plan: &'a Plan, done: &'a [StepRecord]) -> Self {
+        let mut walk = Self { op, master: plan.master, done, steps: Vec::new(), told: Vec::new() };
+        for (idx, machine) in plan.machines.iter().enumerate() {
+            let is_last = idx + 1 == plan.machines.len();
+            let Some(told) = walk.machine(machine, is_last) else { break };
+            walk.told.push(told);
+        }
+        walk
+    }
+
+    /// `None` where the next step has not ended yet.
+    fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
+        let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
+        let told = self.ask(machine, program, self.op.command)?;
+        let told = match self.op.prove {
+            true => self.look_until_off(machine, program)?,
+            false => told,
+        };
+        let (OobOutcome::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
+            return Some(told);
+        };
+        // What is proven dead is out of use with the same entry: nobody has to wait for a lock.
+        let role = self.op.prove.then_some(NodeRole::Offline);
+        let change = Box::new(NodeChange { role, ..NodeChange::powered(powered) });
+        let note =
+            Act::change(ConfigDelta::NodeChange { node: machine.node, expected: None, change });
+        let power = match (powered, self.op.prove) {
+            (true, _) => "on",
+            (false, false) => "off",
+            (false, true) => "off and out of use",
+        };
+        self.step(Step::new(format!("record that node {} is {power}", machine.name), note))?;
+        if powered && !is_last && self.op.power_delay.0.0 > 0 {
+            let wait = Act::Wait { duration: self.op.power_delay.0 };
+            self.step(Step::new(format!("wait after node {}", machine.name), wait))?;
+        }
+        Some(told)
+    }
+
+    /// Its word counts, not that of who switched: many managements refuse to switch off what is
+    /// off.
+    fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
+        for look in 0..LOOKS_MAX {
+            if look > 0 {
+                let wait = Act::Wait { duration: LOOK_PAUSE };
+                self.step(Step::new(
+                    format!("give node {} time to power off", machine.name),
+                    wait,
+                ))?;
+            }
+            match self.ask(machine, program, OobAction::PowerStatus)? {
+                OobOutcome::Done(Some(OobAnswer::Powered(false))) => {
+                    return Some(OobOutcome::Done(None));
+                }
+                OobOutcome::Done(Some(OobAnswer::Powered(true))) => {}
+                _ => break,
+            }
+        }
+        Some(OobOutcome::Failed)
+    }
+
+    fn ask(&mut self, machine: &Machine, program: &str, action: OobAction) -> Option<OobOutcome> {
+        let (program, about) = (program.to_owned(), machine.name.clone());
+        let call = NodeOob { program, action, about, timeout: self.op.timeout.0 };
+        let name = format!("{action} of node {} out of band", machine.name);
+        let step = Step::new(name, Act::call(self.master, call)).may_fail();
+        Some(match self.step(step)? {
+            StepResult::Done(outcome) => OobOutcome::Done(NodeOob::answer(outcome).cloned()),
+            StepResult::Failed(_) => OobOutcome::Failed,
+        })
+    }
+
+    /// Adds a step; how it has ended, if it has.
+    fn step(&mut self, step: Step) -> Option<&'a StepResult> {
+        let record = self.done.get(self.steps.len());
+        self.steps.push(step);
+        record?.result.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,63 @@
+//! OP_NODE_POWERCYCLE (rows O28, H143): the last resort for a node that still answers but hangs.
+//!
+//! It takes no lock on the node, because the jobs that hold those are probably stuck on it.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::NodePowercycle;
+use gantry_model::rpc::calls::NodePowerCycle;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use uuid::Uuid;
+
+use super::find;
+use crate::{LogicalUnit, need, one_stage, wrong_input};
+
+impl LogicalUnit for NodePowercycle {
+    /// The node and its present boot.
+    type Plan = (NodeUuid, Uuid);
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        find(state, &self.node_name).map(|_| one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Ok(vec![(find(state, &self.node_name)?.uuid, FactQuery::BootId)])
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let node = find(state, &self.node_name)?;
+        if state.master == Some(node.uuid) && !self.force {
+            let text = format!("node {} is the master; --force resets it anyway", node.name);
+            return Err(wrong_input(text));
+        }
+        Ok((node.uuid, *need(facts, node, &Question::boot_id())?))
+    }
+
+    fn steps(&self, &(node, boot): &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let name = format!("reset the machine of node {}", self.node_name);
+        vec![Step::new(name, Act::call(node, NodePowerCycle { boot }))]
+    }
+
+    fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok("Reboot scheduled in 5 seconds".into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rig::{Rig, node_name};
+
+    // covers: O28
+    #[test]
+    fn the_master_is_only_reset_by_force() {
+        let op = |force| NodePowercycle { node_name: node_name(1), force };
+        assert!(Rig::new().refusal(op(false)).1.contains("is the master"));
+        assert_eq!(Rig::new().locks(op(true)), [["cluster/BGL Hold(Shared)"]]);
+        assert_eq!(Rig::new().step_names(op(true)), ["reset the machine of node node1"]);
+    }
+}

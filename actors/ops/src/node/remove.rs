@@ -1,0 +1,105 @@
+//! OP_NODE_REMOVE (rows O21, C116).
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::opcodes::NodeRemove;
+use gantry_model::rpc::calls::NodeLeave;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::promoted::Promoted;
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    node: NodeUuid,
+    /// Who becomes a candidate in its place.
+    promoted: Promoted,
+    /// For the job's log.
+    warning: Option<String>,
+    /// Detached disks that go with it, because it is offline.
+    lost: Vec<DiskUuid>,
+}
+
+impl LogicalUnit for NodeRemove {
+    type Plan = Plan;
+    const ON_MASTER_ONLY: bool = true;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(big_lock())
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
+        let name = &self.node_name;
+        let Some(node) = state.node_by_name(name) else {
+            return Err(not_known("Node", name.as_str()));
+        };
+        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+        if state.master == Some(node.uuid) {
+            let text = "Node is the master node, failover to another node is required";
+            return refuse(text.into());
+        }
+        // As Ganeti names the first of them.
+        let mut instances = state.instances.values().filter(|i| i.nodes().any(|n| n == node.uuid));
+        if let Some(instance) = instances.next() {
+            let text = format!(
+                "Instance {} is still running on the node, please remove first",
+                instance.name
+            );
+            return refuse(text);
+        }
+        let only_there =
+            state.detached.values().filter(|it| node.offline && it.nodes == [node.uuid]);
+        let lost: Vec<DiskUuid> = only_there.map(|it| it.disk.uuid).collect();
+        let mut rest = state.clone();
+        lost.iter().for_each(|disk| drop(rest.detached.remove(disk)));
+        rest.check_nothing_detached(Some(node.uuid))?;
+        let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
+        let warning = promoted.warning(state, node.uuid, None);
+        Ok(Plan { node: node.uuid, promoted, warning, lost })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let leaving = state.node_by_name(&self.node_name)?.uuid;
+        let others = state.nodes.keys().copied().filter(|node| *node != leaving);
+        let hook = Hook::on("node-remove", HookObject::Node, others.collect());
+        Some(Hook { leaving: Some(leaving), ..hook })
+    }
+
+    fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        HookEnv::about(&self.node_name).set("NODE_NAME", &self.node_name)
+    }
+
+    /// The node is told first, while the configuration still says where it is. It may be dead; then
+    /// it is removed all the same, and will not be believed when it comes back.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let name = &self.node_name;
+        let leave = Act::call(plan.node, NodeLeave {});
+        let forget = plan.lost.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
+        let remove = forget.chain([ConfigDelta::NodeRemove { node: plan.node }]);
+        let remove = Act::Config(remove.chain(plan.promoted.deltas()).collect());
+        let says = [
+            Some(format!("* removing node {name} from the cluster")),
+            plan.promoted.line(),
+            plan.warning.clone(),
+        ];
+        let lost = plan.lost.iter().map(|it| format!(" - WARNING: Detached disk {it} is given up"));
+        let says: Vec<String> = says.into_iter().flatten().chain(lost).collect();
+        let mut steps = vec![
+            Step::new(format!("tell node {name} to leave"), leave).may_fail(),
+            Step::new(format!("remove node {name}"), remove).says(says.join("\n")),
+        ];
+        steps.extend(plan.promoted.steps());
+        steps
+    }
+}
+
+#[cfg(test)]
+mod tests;

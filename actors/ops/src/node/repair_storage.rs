@@ -1,0 +1,136 @@
+//! OP_REPAIR_NODE_STORAGE (rows C120, S157): removes missing devices from a volume group.
+//!
+//! LVM can do that with a group whose volumes have data on such a device, and removes these volumes
+//! then. Gantry refuses first, and names the volumes and their instances. Unlike in Ganeti, which
+//! removes them without a question, `ignore_consistency` is what allows it.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::check_volume_name;
+use gantry_model::config::{DiskDamage, Volume};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::RepairNodeStorage;
+use gantry_model::rpc::calls::{ReplicaChange, StorageRepair};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::storage_units::StorageKind;
+use serde::{Deserialize, Serialize};
+
+use super::asked::usable;
+use super::volumes::owner;
+use crate::steps::disk_damage;
+use crate::steps::mirror::Replicas;
+use crate::{LogicalUnit, need, one_stage};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    node: NodeUuid,
+    /// The volumes that are removed, as they are named for people.
+    lost: Vec<String>,
+    /// The disks that they belong to.
+    disks: Vec<Volume>,
+}
+
+impl LogicalUnit for RepairNodeStorage {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+        if self.storage_type != StorageKind::LvmVg {
+            return refuse(format!(
+                "storage units of type '{}' cannot be repaired, only those of type 'lvm-vg'",
+                self.storage_type
+            ));
+        }
+        check_volume_name(&self.name).or_else(|why| refuse(format!("name: {:?} {why}", self.name)))
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let node = usable(state, &self.node_name)?.uuid;
+        Ok(one_stage([(LockName::node(node), LockMode::Exclusive)]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Ok(vec![(usable(state, &self.node_name)?.uuid, FactQuery::Volumes)])
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let node = usable(state, &self.node_name)?;
+        let volumes = need(facts, node, &Question::volumes())?;
+        let lost = volumes.iter().filter(|volume| volume.partial && volume.group == self.name);
+        let lost: BTreeMap<&str, String> = lost
+            .map(|volume| {
+                let owner = owner(state, node.uuid, volume);
+                let owner = owner.map_or(String::new(), |name| format!(" (instance {name})"));
+                (volume.name.as_str(), format!("{}/{}{owner}", volume.group, volume.name))
+            })
+            .collect();
+        let disks = disks_on(state, node.uuid, |(group, name)| {
+            group == self.name && lost.contains_key(name)
+        });
+        let lost: Vec<String> = lost.into_values().collect();
+        if !lost.is_empty() && !self.ignore_consistency {
+            let text = format!(
+                "these volumes have data on a missing device and would be removed: {}. Bring the \
+                 device back, or repeat the command with --ignore-consistency{}",
+                lost.join(", "),
+                only_copies(state, node.uuid, &disks)
+            );
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        Ok(Plan { node: node.uuid, lost, disks })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let remove_volumes = !plan.lost.is_empty();
+        let call = StorageRepair { group: self.name.clone(), remove_volumes };
+        let name = format!("remove missing devices from volume group {}", self.name);
+        let step = Step::new(name, Act::call(plan.node, call));
+        let warning =
+            remove_volumes.then(|| format!(" - WARNING: Removing {}", plan.lost.join(", ")));
+
+        // An idle replica has not noticed the loss, and keeps its volumes open.
+        let replicas = Replicas::among(plan.disks.clone(), plan.node);
+        let mut steps = replicas.change(&ReplicaChange::DetachStorage);
+        steps.push(step.says_if(warning));
+        steps.extend(replicas.report());
+        for disk in plan.disks.iter().filter(|disk| disk.replica.is_none()) {
+            steps.push(
+                disk_damage::record(disk.instance, vec![disk.uuid], Some(DiskDamage::Lost))
+                    .may_fail(),
+            );
+        }
+        steps
+    }
+}
+
+/// The disks of instances that have such a logical volume on the node.
+fn disks_on(
+    state: &ClusterState,
+    node: NodeUuid,
+    is_wanted: impl Fn((&str, &str)) -> bool,
+) -> Vec<Volume> {
+    let instances =
+        state.instances.values().filter(|instance| instance.nodes().any(|own| own == node));
+    let disks = instances.flat_map(|instance| instance.volumes(node));
+    disks.filter(|disk| disk.location.logical_volumes().into_iter().any(&is_wanted)).collect()
+}
+
+/// A sentence for each of these replicas whose peer could not replace it.
+fn only_copies(state: &ClusterState, node: NodeUuid, disks: &[Volume]) -> String {
+    let describe = |disk: &Volume| {
+        let stale = state.replicas.get(&disk.uuid)?.stale.filter(|stale| stale.node != node)?;
+        let name = &state.instances.get(&disk.instance)?.name;
+        Some(format!(
+            ". Disk {} of {name} would lose data: {}",
+            disk.index,
+            state.describe_stale(stale)
+        ))
+    };
+    disks.iter().filter_map(describe).collect()
+}

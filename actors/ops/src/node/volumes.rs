@@ -1,0 +1,85 @@
+//! OP_NODE_QUERYVOLS (rows O23, C117): the logical volumes of nodes, also those that are no disks
+//! of instances.
+
+use std::cmp::Ordering;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::NodeQueryvols;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::storage_units::VolumeReport;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::asked::{Asked, check_fields};
+use crate::LogicalUnit;
+
+/// What was found.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    rows: Vec<Vec<String>>,
+    /// Nodes that could not be asked, and why.
+    silent: Vec<String>,
+}
+
+/// The name of the instance that a volume belongs to, if there is one.
+pub(super) fn owner(state: &ClusterState, node: NodeUuid, volume: &VolumeReport) -> Option<String> {
+    let id = (volume.group.as_str(), volume.name.trim_end_matches("_replaced"));
+    let mut here = state.instances.values().filter(|it| it.nodes().any(|at| at == node));
+    let owner =
+        here.find(|it| it.disks.iter().any(|disk| disk.location.logical_volumes().contains(&id)));
+    owner.map(|instance| instance.name.to_string())
+}
+
+impl LogicalUnit for NodeQueryvols {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_fields(&self.output_fields, &["node", "phys", "vg", "name", "size", "instance"])
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        Asked::of(&self.nodes, state).map(|asked| asked.locks())
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&self.nodes, state).map(|asked| asked.queries(&FactQuery::Volumes))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let asked = Asked::of(&self.nodes, state)?;
+        let (answers, silent) = asked.answers(facts, &Question::volumes());
+        let mut rows = Vec::new();
+        for (node, answer) in answers {
+            let mut volumes: Vec<&VolumeReport> = answer.iter().collect();
+            volumes.sort_by(|a, b| a.device.cmp(&b.device).then(Ordering::Equal));
+            for volume in volumes {
+                let cell = |field: &String| match field.as_str() {
+                    "node" => node.name.to_string(),
+                    "phys" => volume.device.clone(),
+                    "vg" => volume.group.clone(),
+                    "name" => volume.name.clone(),
+                    "size" => volume.size.0.to_string(),
+                    _ => owner(state, node.uuid, volume).unwrap_or_else(|| "-".to_owned()),
+                };
+                rows.push(self.output_fields.iter().map(cell).collect());
+            }
+        }
+        Ok(Plan { rows, silent })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        super::asked::warnings(&plan.silent)
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.iter().map(|row| row.iter().map(|cell| json!(cell)).collect()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;

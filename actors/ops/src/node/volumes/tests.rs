@@ -1,0 +1,132 @@
+//! Tests of the opcodes on the storage of nodes.
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::FaultCode;
+use gantry_model::opcodes::{
+    NodeModifyStorage, NodeQueryStorage, NodeQueryvols, OpCode, RepairNodeStorage,
+};
+use gantry_model::rpc::facts::Fact;
+use gantry_model::storage_units::{StorageKind, StorageUnit, VolumeReport};
+use gantry_model::units::MiB;
+use serde_json::{Value, json};
+
+use crate::rig::{Rig, all_steps, journal, node_id, node_name};
+use crate::samples::{create, repair_storage, with_volumes};
+
+fn volume(device: &str, name: &str, partial: bool) -> VolumeReport {
+    let (device, group, name) = (device.into(), "vg0".into(), name.into());
+    VolumeReport { device, group, name, size: MiB(4), partial }
+}
+
+fn result(rig: &Rig, op: impl Into<OpCode>) -> Value {
+    let op = op.into();
+    let plan = rig.check(&op).expect("not refused");
+    journal(&op, &plan).1
+}
+
+// covers: O23 C117
+#[test]
+fn volumes_are_listed_with_their_instances() {
+    let mut rig = with_volumes();
+    let mut op = create();
+    op.disk_template = gantry_model::config::DiskTemplate::Plain;
+    rig.run(op);
+    let name = rig.instance().disks[0].location.id()[1].1.to_owned();
+    let volumes = vec![volume("/dev/sdc", "other", false), volume("/dev/sdb", &name, false)];
+    rig.instead = Some(Fact::Volumes(volumes));
+    let fields = ["node", "phys", "vg", "name", "size", "instance"].map(str::to_owned).to_vec();
+    let of_node2 = NodeQueryvols { output_fields: fields.clone(), nodes: vec![node_name(2)] };
+    let rows = json!([
+        ["node2", "/dev/sdb", "vg0", name, "4", "web1"],
+        ["node2", "/dev/sdc", "vg0", "other", "4", "-"],
+    ]);
+    assert_eq!(result(&rig, of_node2), rows);
+    let all = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] };
+    assert_eq!(result(&rig, all).as_array().map(Vec::len), Some(6));
+    let unknown = NodeQueryvols { output_fields: vec!["x".into()], nodes: vec![] };
+    let fault = crate::arguments(&unknown.into()).expect_err("no such column");
+    assert_eq!(fault.message, "Unknown output fields selected: x");
+}
+
+// covers: O24 C118 S155 S156
+#[test]
+fn storage_units_are_those_of_the_default_template_unless_others_are_asked_for() {
+    let mut rig = Rig::new();
+    let unit = |name: &str| StorageUnit {
+        name: name.into(),
+        size: MiB(9),
+        used: MiB(4),
+        free: MiB(5),
+        allocatable: true,
+    };
+    rig.instead = Some(Fact::StorageUnits(vec![unit("b"), unit("a")]));
+    let op = |storage_type, name: Option<&str>| NodeQueryStorage {
+        output_fields: ["type", "name", "free", "allocatable"].map(str::to_owned).to_vec(),
+        storage_type,
+        nodes: vec![node_name(2)],
+        name: name.map(str::to_owned),
+    };
+    let rows = json!([["file", "a", 5, true], ["file", "b", 5, true]]);
+    assert_eq!(result(&rig, op(None, None)), rows);
+    let rows = json!([["lvm-pv", "b", 5, true]]);
+    assert_eq!(result(&rig, op(Some(StorageKind::LvmPv), Some("b"))), rows);
+    rig.instead = None;
+    rig.change_cluster(|cluster| cluster.enabled_disk_templates.clear());
+    let (_, text) = rig.refusal(op(None, None));
+    assert!(text.ends_with("name one of these types: file, sharedfile, lvm-pv, lvm-vg"), "{text}");
+}
+
+#[test]
+fn a_node_that_does_not_answer_is_named_and_the_others_are_listed() {
+    let mut rig = Rig::new();
+    rig.silent.insert(node_id(2));
+    let op = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] }.into();
+    let plan = rig.check(&op).expect("not refused");
+    let says: Vec<String> =
+        all_steps(&op, &plan).into_iter().filter_map(|step| step.says).collect();
+    assert_eq!(says, [" - WARNING: Can't get storage data from node node2: no route"]);
+}
+
+// covers: O26 C120 S157
+#[test]
+fn a_repair_that_would_lose_volumes_names_them_and_needs_a_second_word() {
+    let mut rig = Rig::new();
+    let lost = vec![
+        volume("", "lost", true),
+        volume("/dev/sdb", "lost", true),
+        VolumeReport { group: "vg1".into(), ..volume("", "elsewhere", true) },
+        volume("/dev/sdb", "whole", false),
+    ];
+    rig.instead = Some(Fact::Volumes(lost));
+    let (code, text) = rig.refusal(repair_storage());
+    assert_eq!(code, FaultCode::WrongState);
+    let expected = "these volumes have data on a missing device and would be removed: vg0/lost.";
+    assert!(text.starts_with(expected), "{text}");
+    rig.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
+    assert!(rig.nodes.repaired["vg0"]);
+    rig.instead = Some(Fact::Volumes(vec![volume("/dev/sdb", "whole", false)]));
+    rig.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
+    assert!(!rig.nodes.repaired["vg0"], "there is nothing to lose");
+}
+
+// covers: O25 C119 S157 S158
+#[test]
+fn only_devices_can_be_changed_and_only_groups_repaired() {
+    let refused = |op: OpCode| crate::arguments(&op).expect_err("accepted").message;
+    let modify = |storage_type, name: &str, change: &str| NodeModifyStorage {
+        node_name: node_name(2),
+        storage_type,
+        name: name.into(),
+        changes: BTreeMap::from([(change.to_owned(), false)]),
+    };
+    let text = refused(modify(StorageKind::LvmVg, "/dev/sdb", "allocatable").into());
+    assert!(text.starts_with("storage units of type 'lvm-vg' cannot be modified"), "{text}");
+    let text = refused(modify(StorageKind::LvmPv, "/dev/sdb", "size").into());
+    assert_eq!(text, "changes: size cannot be changed, only allocatable");
+    let text = refused(modify(StorageKind::LvmPv, "sdb", "allocatable").into());
+    assert_eq!(text, "name: \"sdb\" is not the path of a device");
+    let repair = RepairNodeStorage { storage_type: StorageKind::File, ..repair_storage() };
+    let text = refused(repair.into());
+    assert!(text.starts_with("storage units of type 'file' cannot be repaired"), "{text}");
+}

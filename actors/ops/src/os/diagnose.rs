@@ -1,0 +1,138 @@
+//! OP_OS_DIAGNOSE (rows O57, X59): which OS definitions work on which nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::os::{OsDefinition, OsSettings, split_variant, usable};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::OsDiagnose;
+use gantry_model::params::REDACTED;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::node::asked::{Asked, check_fields, warnings};
+use crate::steps::guest;
+use crate::{LogicalUnit, one_stage};
+
+const FIELDS: [&str; 11] = [
+    "name",
+    "valid",
+    "hidden",
+    "blacklisted",
+    "variants",
+    "api_versions",
+    "parameters",
+    "node_status",
+    "os_hvp",
+    "osparams",
+    "trusted",
+];
+
+/// What was found.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    rows: Vec<Vec<Value>>,
+    /// Nodes that could not be asked, and why.
+    silent: Vec<String>,
+}
+
+type Answers<'a> = [(&'a Node, &'a Vec<OsDefinition>)];
+
+/// What all these definitions have in a list.
+fn shared<T: Serialize + PartialEq>(
+    all: &[&OsDefinition],
+    list: fn(&OsDefinition) -> &Vec<T>,
+) -> Value {
+    let first = all.first().into_iter().flat_map(|it| list(it));
+    json!(first.filter(|entry| all.iter().all(|it| list(it).contains(entry))).collect::<Vec<_>>())
+}
+
+fn node_status(answers: &Answers<'_>, name: &str) -> Value {
+    let entry = |it: &OsDefinition| {
+        let OsDefinition { path, problem, variants, parameters, api_versions, trusted, .. } = it;
+        let why = problem.as_deref().unwrap_or_default();
+        json!([path, problem.is_none(), why, variants, parameters, api_versions, trusted])
+    };
+    let of_node = |(node, all): &(&Node, &Vec<OsDefinition>)| {
+        (node.name.to_string(), all.iter().filter(|it| it.name == name).map(entry).collect())
+    };
+    Value::Object(answers.iter().map(of_node).collect())
+}
+
+fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -> Value {
+    let working: Vec<_> = answers.iter().filter_map(|(_, all)| usable(all, name).ok()).collect();
+    match field {
+        "name" => json!(name),
+        "valid" => json!(working.len() == answers.len()),
+        "hidden" => json!(settings.hidden.iter().any(|it| it == name)),
+        "blacklisted" => json!(settings.forbids(name)),
+        "variants" => shared(&working, |it| &it.variants),
+        "api_versions" => shared(&working, |it| &it.api_versions),
+        "parameters" => shared(&working, |it| &it.parameters),
+        "node_status" => node_status(answers, name),
+        "os_hvp" => {
+            let mut own = settings.hvparams_tree();
+            own.retain(|os, _| split_variant(os).0 == name);
+            json!(own)
+        }
+        "osparams" => {
+            let own = settings.parameters.iter().filter(|(os, _)| split_variant(os).0 == name);
+            json!(own.collect::<BTreeMap<_, _>>())
+        }
+        _ => json!(working.iter().all(|it| it.trusted)),
+    }
+}
+
+impl LogicalUnit for OsDiagnose {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_fields(&self.output_fields, &FIELDS)
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::OsDefinitions))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let mut settings = guest::cluster(state)?.settings.os.clone();
+        for (os, private) in &state.os_private {
+            let names = private.names().map(|name| (name.to_owned(), REDACTED.to_owned()));
+            settings.parameters.entry(os.clone()).or_default().extend(names);
+        }
+        let settings = &settings;
+        let (mut answers, silent) =
+            Asked::of(&[], state)?.answers(facts, &Question::os_definitions());
+        answers.retain(|(node, _)| node.vm_capable);
+        let mut names: BTreeSet<_> =
+            answers.iter().flat_map(|(_, all)| *all).map(|it| &it.name).collect();
+        names.retain(|name| self.names.is_empty() || self.names.contains(name));
+        for (field, usual) in [("valid", true), ("hidden", false), ("blacklisted", false)] {
+            if !self.output_fields.iter().any(|it| it == field) {
+                names.retain(|name| cell(settings, &answers, name, field) == usual);
+            }
+        }
+        let row = |name: &String| {
+            self.output_fields.iter().map(|field| cell(settings, &answers, name, field)).collect()
+        };
+        Ok(Plan { rows: names.into_iter().map(row).collect(), silent })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        warnings(&plan.silent)
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
+    }
+}

@@ -1,0 +1,97 @@
+//! What the scripts of an OS are told, in Ganeti's names and forms (X75). The node adds the paths
+//! of the disks, the hidden parameters, and what depends on the definition.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::os::variable_of;
+use gantry_model::config::{Instance, NicMode};
+use gantry_model::errors::Fault;
+use gantry_model::params::{ParamRef, ParameterSet as _};
+use gantry_model::units::Timestamp;
+
+use crate::steps::guest;
+
+#[derive(Default)]
+struct Env(BTreeMap<String, String>);
+
+impl Env {
+    fn set(&mut self, name: impl Into<String>, value: impl ToString) {
+        self.0.insert(name.into(), value.to_string());
+    }
+
+    /// Scripts test whether these are set.
+    fn set_some(&mut self, name: String, value: Option<impl ToString>) {
+        self.0.extend(value.map(|value| (name, value.to_string())));
+    }
+}
+
+fn seconds(time: Timestamp) -> String {
+    format!("{}.{:06}", time.0 / 1_000_000, time.0 % 1_000_000)
+}
+
+pub(super) fn of_instance(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<BTreeMap<String, String>, Fault> {
+    let (defaults, mut env) = (guest::defaults(state, instance.primary)?, Env::default());
+    let (cluster, hvparams) = (defaults.cluster, defaults.cluster.hvparams_of(instance));
+    let frontend = |name| match hvparams.get(name) {
+        Some(ParamRef::Text(text)) => Some(text),
+        _ => None,
+    };
+    env.set("INSTANCE_NAME", &instance.name);
+    env.set("INSTANCE_OS", &instance.os);
+    env.set("INSTANCE_UUID", instance.uuid);
+    env.set("INSTANCE_CTIME", seconds(instance.ctime));
+    env.set("INSTANCE_MTIME", seconds(instance.mtime));
+    env.set("INSTANCE_PRIMARY_NODE", instance.primary);
+    env.set(
+        "INSTANCE_SECONDARY_NODES",
+        String::from_iter(instance.secondary.map(|it| it.to_string())),
+    );
+    env.set("HYPERVISOR", instance.hypervisor());
+    let disks: Vec<_> = instance.disks.iter().filter(|disk| !disk.is_firmware()).collect();
+    env.set("DISK_COUNT", disks.len());
+    for (index, disk) in disks.into_iter().enumerate() {
+        let name = |part| format!("DISK_{index}_{part}");
+        env.set(name("ACCESS"), disk.mode.as_str());
+        env.set(name("UUID"), disk.uuid);
+        env.set(name("SIZE"), disk.size.0);
+        env.set(
+            name("BACKEND_TYPE"),
+            if disk.template().is_files() { "file:loop" } else { "block" },
+        );
+        env.set_some(name("NAME"), disk.name.as_ref());
+        env.set_some(name("URI"), disk.location.userspace_uri());
+        env.set_some(name("FRONTEND_TYPE"), frontend("disk_type"));
+    }
+    env.set("NIC_COUNT", instance.nics.len());
+    for (index, nic) in instance.nics.iter().enumerate() {
+        let (name, params) =
+            (|part: &str| format!("NIC_{index}_{part}"), defaults.nic_parameters(nic));
+        let link = Some(&params.link).filter(|link| !link.is_empty());
+        env.set(name("MAC"), &nic.mac);
+        env.set(name("UUID"), nic.uuid);
+        env.set(name("MODE"), params.mode);
+        env.set_some(name("NAME"), nic.name.as_ref());
+        env.set_some(name("IP"), nic.ip);
+        env.set_some(name("LINK"), link);
+        env.set_some(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
+        env.set_some(name("FRONTEND_TYPE"), frontend("nic_type"));
+        let network = nic.network.and_then(|network| state.networks.get(&network));
+        for (part, value) in network.into_iter().flat_map(|it| it.variables()) {
+            env.set(name(&part), value);
+        }
+    }
+    for (name, value) in instance.beparams.over(&cluster.beparams).rows() {
+        env.set(format!("INSTANCE_BE_{name}"), value);
+    }
+    for (name, value) in hvparams.rows() {
+        env.set(format!("INSTANCE_HV_{name}"), value);
+    }
+    for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
+        env.set(variable_of(&name), value);
+    }
+    Ok(env.0)
+}

@@ -1,0 +1,127 @@
+//! Helper guests: the instance boots one of the cluster's two special images in front of its own
+//! disks (D123, D124, P57).
+
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{GuestSpec, Instance};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{InstanceRunHelper, InstanceRunOsScript};
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+use crate::{need, wrong_input, wrong_state};
+
+/// One run of a helper guest. It has an epoch of its own.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Helper {
+    node: NodeUuid,
+    call: InstanceRunHelper,
+    /// Whether the configuration has the instance, and so has to record the epoch.
+    is_known: bool,
+}
+
+impl Helper {
+    fn new(
+        state: &ClusterState,
+        instance: &Instance,
+        (option, image): (&str, &str),
+        timeout: Millis,
+    ) -> Result<Self, Fault> {
+        if instance.hypervisor() != HypervisorKind::Kvm {
+            let kind = instance.hypervisor();
+            return Err(wrong_input(format!("a helper guest needs hypervisor kvm, not {kind}")));
+        }
+        if image.is_empty() {
+            return Err(wrong_state(format!(
+                "the cluster has no image for the helper guest; set one with `gnt-cluster modify \
+                 --{option}`"
+            )));
+        }
+        let is_known = state.instances.contains_key(&instance.uuid);
+        let epoch = if is_known { state.next_epoch(instance) } else { RunEpoch(1) };
+        let spec = GuestSpec { cloud_init: None, ..guest::spec(state, instance, epoch)? };
+        let call = InstanceRunHelper { spec, image: image.to_owned(), timeout, script: None };
+        Ok(Self { node: instance.primary, call, is_known })
+    }
+
+    /// The times are those for its start and for its whole run.
+    pub(super) fn to_install(
+        (state, facts): (&ClusterState, &Facts),
+        instance: &Instance,
+        script: &InstanceRunOsScript,
+        [startup, timeout]: [Millis; 2],
+    ) -> Result<Self, Fault> {
+        let image = ("install-image", &*guest::cluster(state)?.settings.install_image);
+        let mut helper = Self::new(state, instance, image, timeout)?;
+        if helper.call.spec.metadata.is_none() {
+            return Err(wrong_input(format!(
+                "OS {} is installed by a helper guest, which needs the metadata service; give the \
+                 instance --communication yes",
+                instance.os
+            )));
+        }
+        let node = guest::primary(state, instance)?;
+        guest::has_memory(state, facts, node, &helper.call.spec)?;
+        helper.call.script = Some((Box::new(script.clone()), startup));
+        Ok(helper)
+    }
+
+    /// Asks for that image before the guest is stopped for it, unless it is a URL.
+    pub(crate) fn zeroing_image(state: &ClusterState) -> Option<Question<MiB>> {
+        let place = &state.cluster.as_ref()?.settings.zeroing_image;
+        place.starts_with('/').then(|| Question::image(place))
+    }
+
+    /// It gets no interfaces, so that it does not appear under the instance's addresses.
+    pub(crate) fn to_zero(
+        (state, facts): (&ClusterState, &Facts),
+        instance: &Instance,
+        timeout: Millis,
+    ) -> Result<Self, Fault> {
+        let image = ("zeroing-image", &*guest::cluster(state)?.settings.zeroing_image);
+        let mut helper = Self::new(state, instance, image, timeout)?;
+        let (spec, node) = (&mut helper.call.spec, guest::primary(state, instance)?);
+        guest::not_offline(instance)?;
+        if let Some(question) = Self::zeroing_image(state) {
+            need(facts, node, &question)?;
+        }
+        let own = guest::spec(state, instance, spec.epoch)?;
+        let least = memory::least(state, instance);
+        // An installation may be what repairs the disks.
+        spec.balloon = guest::fits_on_node(state, facts, node, &own, least)?;
+        (spec.nics, spec.metadata) = (Vec::new(), None);
+        Ok(helper)
+    }
+
+    /// The epoch of the run after it.
+    pub(crate) fn next_epoch(&self) -> RunEpoch {
+        self.call.spec.epoch.next()
+    }
+
+    pub(super) fn script_mut(&mut self) -> Option<&mut InstanceRunOsScript> {
+        self.call.script.as_mut().map(|(script, _)| &mut **script)
+    }
+
+    pub(crate) fn steps(&self, says: &str) -> Vec<Step> {
+        self.steps_with(|step| step.says(says))
+    }
+
+    /// `finish` adapts the step that runs it.
+    pub(super) fn steps_with(&self, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
+        let (instance, epoch) = (self.call.spec.instance, self.call.spec.epoch);
+        let change = InstanceChange::Start { epoch, remember: false };
+        let begin = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
+        let begin = self.is_known.then(|| Step::new("begin the run of the helper guest", begin));
+        let run =
+            finish(Step::new("run the helper guest", Act::call(self.node, self.call.clone())));
+        let run = Replicas::among(self.call.spec.disks.clone(), self.node).written(vec![run]);
+        begin.into_iter().chain(run).collect()
+    }
+}

@@ -1,0 +1,237 @@
+//! Operating systems: what their definitions allow, and the steps that run their scripts.
+
+mod diagnose;
+mod env;
+mod helper_guest;
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::images::image_of;
+use gantry_model::config::metadata::Metadata;
+use gantry_model::config::os::{
+    API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole,
+};
+use gantry_model::config::{Cluster, DiskTemplate, Instance, Node, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, PARAMETER_DEFAULT};
+use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
+use gantry_model::rpc::calls::InstanceRunOsScript;
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::helper_guest::Helper;
+use super::instance::OS_IMAGE;
+use super::{need, wrong_input};
+use crate::steps::guest;
+use crate::steps::mirror::Replicas;
+
+/// Whether there are scripts to run: the OS is a definition, and the disks can hold it.
+pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
+    !os.is_empty()
+        && image_of(os).is_none()
+        && n_disks > 0
+        && template.rules().kind != DiskKind::Record
+}
+
+/// The hypervisor parameters of a new instance that has these of its own.
+pub(super) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
+    own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
+}
+
+pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {
+    match guest::cluster(state)?.settings.os.forbids(os) {
+        true => Err(wrong_input(format!("Guest OS '{os}' is not allowed for installation"))),
+        false => Ok(()),
+    }
+}
+
+/// Whether the OS of an instance could be installed on it, with its parameters. Returns the step
+/// that lets the OS check their values.
+pub(super) fn check_change(
+    known: (&ClusterState, &Facts),
+    (instance, node): (&Instance, &Node),
+    force_variant: bool,
+) -> Result<Option<Step>, Fault> {
+    if !has_scripts(&instance.os, instance.disk_template, instance.disks.len()) {
+        return Ok(None);
+    }
+    let secret = SecretParams::default();
+    Ok(Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?.verify())
+}
+
+/// Whether the definitions on the master know these defaults. An OS may be installed later.
+pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Result<(), Fault> {
+    for definition in all.iter().filter(|it| usable(all, &it.name).is_ok_and(|used| used == *it)) {
+        let is_its = |os: &str| whole(os) == definition.name;
+        for (_, public) in op.osparams.iter().flatten().filter(|(os, _)| is_its(os)) {
+            let set = public.iter().filter(|(_, value)| *value != PARAMETER_DEFAULT);
+            check_parameters(definition, set.map(|(name, _)| name.as_str()))?;
+        }
+        for (_, private) in op.osparams_private_cluster.iter().flatten().filter(|it| is_its(it.0)) {
+            check_parameters(definition, private.clone().without_value(PARAMETER_DEFAULT).names())?;
+        }
+    }
+    Ok(())
+}
+
+/// Its own, over the cluster's. A public parameter of its own also replaces such a default.
+fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
+    let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
+    let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
+    defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
+}
+
+/// What the metadata service tells its guest, if that can reach it.
+pub(super) fn metadata(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Option<Box<Metadata>>, Fault> {
+    if !instance.nics.iter().any(|nic| nic.is_for_communication()) {
+        return Ok(None);
+    }
+    let (os, private) = (instance.os.clone(), private(state, instance));
+    let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
+    Ok(Some(Box::new(Metadata { os, public, private })))
+}
+
+/// The scripts of an instance's OS, ready to run on its primary node.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Scripts {
+    node: NodeUuid,
+    /// The call of `create`.
+    call: InstanceRunOsScript,
+    has_verify: bool,
+    /// What runs `create_untrusted` instead of `create`.
+    pub(super) helper: Option<Helper>,
+}
+
+impl Scripts {
+    /// Fails unless the node has a definition that works. `instance` is as the scripts see it.
+    pub(super) fn of(
+        (state, facts): (&ClusterState, &Facts),
+        (instance, node): (&Instance, &Node),
+        secret: &SecretParams,
+    ) -> Result<(Self, OsDefinition), Fault> {
+        let all = need(facts, node, &Question::os_definitions())?;
+        let definition = usable(all, &instance.os)
+            .map_err(|why| wrong_input(format!("node {}: {why}", node.name)))?;
+        let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
+        let call = InstanceRunOsScript {
+            instance: instance.uuid,
+            os: instance.os.clone(),
+            script: OsScript::Create,
+            disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
+            env: env::of_instance(state, instance)?,
+            private: private(state, instance),
+            secret: secret.clone(),
+        };
+        let has_verify = definition.api_version() >= API_WITH_PARAMETERS;
+        Ok((Self { node: node.uuid, call, has_verify, helper: None }, definition.clone()))
+    }
+
+    /// The same for an installation, whose variant and parameters the definition must know. The
+    /// times are for the start and for the whole run of a helper guest; an import has none.
+    pub(super) fn to_install(
+        (state, facts): (&ClusterState, &Facts),
+        (instance, node): (&Instance, &Node),
+        secret: &SecretParams,
+        (force_variant, times): (bool, Option<[Millis; 2]>),
+    ) -> Result<Self, Fault> {
+        let (mut scripts, definition) = Self::of((state, facts), (instance, node), secret)?;
+        if let Some(times) = times.filter(|_| !definition.trusted) {
+            let helper = Helper::to_install((state, facts), instance, &scripts.call, times)?;
+            scripts.helper = Some(helper);
+        }
+        if !force_variant {
+            check_variant(&definition, split_variant(&instance.os).1)?;
+        }
+        let public = guest::cluster(state)?.settings.os.filled(&instance.os, &instance.osparams);
+        let hidden = scripts.call.private.names().chain(secret.names());
+        let checked =
+            check_parameters(&definition, public.keys().map(String::as_str).chain(hidden));
+        checked.map_err(|fault| {
+            wrong_input(format!(
+                "{}; the value {PARAMETER_DEFAULT} removes a stored one",
+                fault.message
+            ))
+        })?;
+        Ok(scripts)
+    }
+
+    /// One more variable for the scripts.
+    pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
+        for call in self.helper.iter_mut().filter_map(Helper::script_mut).chain([&mut self.call]) {
+            call.env.insert(name.to_owned(), value.to_string());
+        }
+        self
+    }
+
+    /// Lets the OS check the values of its parameters, if it can. Needs no disks.
+    pub(super) fn verify(&self) -> Option<Step> {
+        let is_parameter = |(name, _): &(String, String)| name.starts_with("OSP_");
+        let env: BTreeMap<_, _> = self.call.env.clone().into_iter().filter(is_parameter).collect();
+        let (script, disks) = (OsScript::Verify, Vec::new());
+        let call = InstanceRunOsScript { script, disks, env, ..self.call.clone() };
+        self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
+    }
+
+    /// The script that dumps or restores one of these disks. Those of the firmware have none.
+    pub(super) fn for_dump(
+        &self,
+        script: OsScript,
+        disk: &Volume,
+        all: &[Volume],
+    ) -> Option<Box<InstanceRunOsScript>> {
+        let disks = all.iter().filter(|it| it.firmware.is_none()).cloned().collect();
+        let call = InstanceRunOsScript { script, disks, ..self.call.clone() };
+        disk.firmware.is_none().then(|| Box::new(call))
+    }
+
+    /// The steps that run a script on the disks; `finish` adapts the one that runs it.
+    pub(super) fn run(&self, script: OsScript, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
+        if let Some(helper) = self.helper.as_ref().filter(|_| script == OsScript::Create) {
+            return helper.steps_with(finish);
+        }
+        let call = InstanceRunOsScript { script, ..self.call.clone() };
+        let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
+        let step = finish(Step::new(name, Act::call(self.node, call)));
+        Replicas::among(self.call.disks.clone(), self.node).written(vec![step])
+    }
+}
+
+fn check_variant(definition: &OsDefinition, variant: &str) -> Result<(), Fault> {
+    let OsDefinition { name, variants, .. } = definition;
+    let text = match (variants.first(), variant) {
+        (None, "") => return Ok(()),
+        _ if variants.iter().any(|it| it == variant) => return Ok(()),
+        (None, _) => format!("OS {name} has no variants"),
+        (Some(first), "") => {
+            format!("OS name {name} must include a variant, such as {name}+{first}")
+        }
+        (Some(_), _) => format!(
+            "OS {name} has the variants {}; --force-variant accepts {variant} anyway",
+            variants.join(", ")
+        ),
+    };
+    Err(wrong_input(text))
+}
+
+/// Older versions of the interface have no list of parameters.
+fn check_parameters<'a>(
+    definition: &OsDefinition,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Result<(), Fault> {
+    let known: Vec<&str> = definition.parameters.iter().map(|(name, _)| name.as_str()).collect();
+    let own = [OS_IMAGE, "os-package", "os-install-package"];
+    let unknown = names.find(|name| !own.contains(name) && !known.contains(name));
+    let Some(unknown) = unknown.filter(|_| definition.api_version() >= API_WITH_PARAMETERS) else {
+        return Ok(());
+    };
+    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    Err(wrong_input(format!("OS {} has no parameter {unknown}; it has {known}", definition.name)))
+}

@@ -1,0 +1,140 @@
+//! OP_REPOSITORY_SET, which also changes a repository.
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::{
+    ACCESS_KEY, KEY, Place, Repository, RepositoryChange, SECRET_KEY,
+};
+use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::RepositorySet;
+use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::tags::check_tag;
+
+use super::{Task, find};
+use crate::steps::guest;
+use crate::{LogicalUnit, master, one_stage, wrong_input};
+
+fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
+    let minute = |time: &str| {
+        let (hour, minute) = time.split_once(':')?;
+        let (hour, minute): (u16, u16) = (hour.parse().ok()?, minute.parse().ok()?);
+        (hour < 24 && minute < 60).then(|| hour * 60 + minute)
+    };
+    let all = text.split(',').filter(|_| text != "none").map(minute).collect::<Option<_>>();
+    all.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
+}
+
+/// The values can only be checked at the submission: afterwards they are sealed.
+fn check_values(secrets: &SecretParams) -> Result<(), Fault> {
+    if let Some(Err(error)) = secrets.reveal(KEY).map(str::parse::<RepositoryKey>) {
+        return Err(wrong_input(error.to_string()));
+    }
+    let is_valid = |name: &str| {
+        [KEY, ACCESS_KEY, SECRET_KEY].contains(&name)
+            && secrets.reveal(name).is_none_or(|value| (1..=256).contains(&value.len()))
+    };
+    if secrets.names().all(is_valid) {
+        return Ok(());
+    }
+    Err(wrong_input("secrets must be key, access_key or secret_key, of at most 256 characters"))
+}
+
+fn check_secrets(repository: &Repository) -> Result<(), Fault> {
+    let is_s3 = matches!(Place::parse(&repository.place).map_err(wrong_input)?, Place::S3(_));
+    if !repository.key.names().any(|name| name == KEY) {
+        return Err(wrong_input(InvalidKey.to_string()));
+    }
+    match (is_s3, repository.credentials.names().filter(|name| *name != KEY).count()) {
+        (true, 2) | (false, 0) => Ok(()),
+        (true, _) => Err(wrong_input(
+            "S3 needs an access key and a secret key; give them with --s3-credentials",
+        )),
+        (false, _) => Err(wrong_input("a directory has no credentials")),
+    }
+}
+
+impl LogicalUnit for RepositorySet {
+    /// The repository is only opened if the way to it has changed.
+    type Plan = (Repository, Option<Task>);
+
+    fn arguments(&self) -> Result<(), Fault> {
+        self.place.as_deref().map(Place::parse).transpose().map_err(wrong_input)?;
+        self.schedule.as_deref().map(schedule).transpose()?;
+        check_values(&self.secrets)?;
+        let is_region = |it: &String| {
+            (1..64).contains(&it.len())
+                && it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        };
+        if !self.region.iter().all(is_region) {
+            return Err(wrong_input("region must be a name such as eu-central-1"));
+        }
+        let tag = self.tag.as_deref().filter(|tag| !tag.is_empty());
+        tag.map_or(Ok(()), check_tag).map_err(|error| wrong_input(format!("tag: {error}")))
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([(LockName::repository(&self.name), LockMode::Exclusive)]))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let is_same = |it: &&std::sync::Arc<Repository>| {
+            let place = self.place.as_deref().map(|place| place.trim_end_matches('/'));
+            it.name == self.name || Some(it.place.trim_end_matches('/')) == place
+        };
+        let mut new = match (&self.place, state.repositories.values().find(is_same)) {
+            (Some(_), Some(other)) => {
+                let text = format!("repository {} already exists, in {}", other.name, other.place);
+                return Err(Fault::new(FaultCode::AlreadyExists, text));
+            }
+            (Some(place), None) => {
+                Repository::new(self.name.clone(), place.clone(), Default::default())
+            }
+
+            (None, _) => find(state, Some(&self.name))?.clone(),
+        };
+        let old_key = new.key.clone();
+        let has_key = self.secrets.names().any(|name| name == KEY);
+        if has_key {
+            new.key = self.secrets.clone();
+        }
+        if self.secrets.names().any(|name| name != KEY) {
+            new.credentials = self.secrets.clone();
+        }
+        check_secrets(&new)?;
+        new.region = self.region.clone().unwrap_or(new.region);
+        new.keep.last = self.keep_last.unwrap_or(new.keep.last);
+        new.keep.daily = self.keep_daily.unwrap_or(new.keep.daily);
+        new.keep.weekly = self.keep_weekly.unwrap_or(new.keep.weekly);
+        new.keep.monthly = self.keep_monthly.unwrap_or(new.keep.monthly);
+        new.tag = self.tag.clone().or(new.tag).filter(|tag| !tag.is_empty());
+        if let Some(text) = &self.schedule {
+            (new.schedule, new.done_until) = (schedule(text)?, facts.now);
+        }
+        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        if has_key && self.place.is_none() {
+            let words = ["change the key".to_owned(), format!("Changing the key of {}", new.place)];
+            let old = Repository { key: old_key, ..new.clone() };
+            let task = Task::new(work, &old, BackupAction::ChangeKey(new.key.clone()), words);
+            return Ok((new, Some(task)));
+        }
+        let words = ["open the repository".to_owned(), format!("Opening {}", new.place)];
+        let is_new_way = self.region.is_some() || self.secrets.names().next().is_some();
+        let task = is_new_way.then(|| Task::new(work, &new, BackupAction::Prepare, words));
+        Ok((new, task))
+    }
+
+    fn steps(&self, (new, task): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let set =
+            Act::change(ConfigDelta::Repository(RepositoryChange::Set(Box::new(new.clone()))));
+        let set = Step::new(format!("store the settings of repository {}", new.name), set);
+        task.iter().flat_map(|task| task.steps(done)).chain([set.settles()]).collect()
+    }
+}

@@ -1,0 +1,107 @@
+//! Repositories of backups, which Ganeti does not have: their opcodes, and the work on them.
+//!
+//! A backup, a verification and a restore share the repository's lock; a prune holds it
+//! exclusively. Work that needs no disk runs on the master's node.
+
+mod add;
+mod list;
+mod remove;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::rpc::calls::{BackupAction, NodeBackup, NodeCall};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{one_stage, some_names, wrong_input};
+use crate::steps::guest;
+
+/// The one with this name, or the only one.
+pub(super) fn find<'a>(
+    state: &'a ClusterState,
+    name: Option<&RepositoryName>,
+) -> Result<&'a Repository, Fault> {
+    let all = &state.repositories;
+    let only = || all.values().next().filter(|_| all.len() == 1);
+    if let Some(found) = name.map_or_else(only, |name| all.get(name)) {
+        return Ok(found);
+    }
+    let text = match (name, some_names(all.keys())) {
+        (_, None) => "the cluster has no repository; `gantry repository add` adds one".to_owned(),
+        (Some(name), Some(known)) => format!("repository {name} does not exist; there are {known}"),
+        (None, Some(known)) => format!("choose one of the repositories with --repository: {known}"),
+    };
+    Err(Fault::new(FaultCode::UnknownEntity, text))
+}
+
+pub(super) fn backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault> {
+    text.map(|text| text.parse().map_err(|why| wrong_input(format!("backup: {why}")))).transpose()
+}
+
+/// `what` follows the word "backup".
+pub(super) fn no_backup(what: &str) -> Fault {
+    wrong_input(format!("the repository has no backup {what}; `gantry backup catalog` lists them"))
+}
+
+pub(super) fn none_of(instance: &InstanceName) -> Fault {
+    no_backup(&format!("of an instance with the full name {instance}"))
+}
+
+pub(super) fn locks_with_instance(
+    state: &ClusterState,
+    repository: Option<&RepositoryName>,
+    instance: &InstanceName,
+) -> Result<LockStage, Fault> {
+    guest::find(state, instance)?;
+    let shared = (LockName::repository(&find(state, repository)?.name), LockMode::Shared);
+    Ok(one_stage([shared, (LockName::instance(instance), LockMode::Exclusive)]))
+}
+
+/// Work of a node, which takes as many steps as it needs.
+#[derive(Serialize, Deserialize)]
+pub struct Task {
+    node: NodeUuid,
+    name: String,
+    says: String,
+    call: NodeBackup,
+}
+
+impl Task {
+    /// No other job may have the same `work`, or this one would continue where that has stopped.
+    pub(super) fn new(
+        (node, work): (NodeUuid, Uuid),
+        repository: &Repository,
+        action: BackupAction,
+        [name, says]: [String; 2],
+    ) -> Self {
+        let repository = Box::new(repository.clone());
+        Self { node, name, says, call: NodeBackup { work, repository, action, report_after: None } }
+    }
+
+    pub(super) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
+        let step = |n_reports| {
+            // Together they last longer than a week. A canceled job ends at its next report.
+            let report_after = Some(Millis(match n_reports {
+                0..12 => 5_000,
+                12..120 => 30_000,
+                _ => 900_000,
+            }));
+            let call = NodeBackup { report_after, ..self.call.clone() };
+            Step::new(&self.name, Act::call(self.node, call))
+        };
+        let is_own = |record: &&StepRecord| {
+            matches!(&record.step.act, Act::Call { call, .. }
+                if matches!(&**call, NodeCall::NodeBackup(it) if it.work == self.call.work))
+        };
+        let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
+        let first = step(0).says(&self.says).undone_by(Act::call(self.node, self.call.clone()));
+        std::iter::once(first).chain((1..=reports.count()).map(step)).collect()
+    }
+}

@@ -1,0 +1,32 @@
+//! OP_REPOSITORY_REMOVE.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::backups::RepositoryChange;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::RepositoryRemove;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use crate::{LogicalUnit, one_stage};
+
+impl LogicalUnit for RepositoryRemove {
+    /// Its place.
+    type Plan = String;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([(LockName::repository(&self.name), LockMode::Exclusive)]))
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<String, Fault> {
+        super::find(state, Some(&self.name)).map(|repository| repository.place.clone())
+    }
+
+    fn steps(&self, place: &String, _done: &[StepRecord]) -> Vec<Step> {
+        let remove = ConfigDelta::Repository(RepositoryChange::Remove(self.name.clone()));
+        let step = Step::new(format!("remove repository {}", self.name), Act::change(remove));
+        vec![step.settles().says(format!("The backups stay in {place}"))]
+    }
+}

@@ -1,0 +1,498 @@
+//! A cluster and its nodes, for tests of logical units: a real state, and nodes that have disks,
+//! guests and images. Calls mean there what they mean on a node, and are done at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
+use gantry_model::config::os::OsDefinition;
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
+use gantry_model::config::{
+    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
+    MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
+};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::hooks::HookScripts;
+use gantry_model::ids::{
+    ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
+};
+use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
+use gantry_model::opcodes::OpCode;
+use gantry_model::params::{
+    BackendOverrides, BackendParams, HvOverrides, HypervisorKind, PrivateParams,
+};
+use gantry_model::rpc::calls::node_path;
+use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, FittingVersions, MovableGuest};
+use gantry_model::rpc::report::{GuestState, NodeInfo, PoolReport};
+use gantry_model::steps::{Act, PlanRecord};
+use gantry_model::units::{MiB, Timestamp};
+use uuid::Uuid;
+
+mod nodes;
+mod walk;
+
+pub(super) use nodes::Nodes;
+use nodes::guest_of;
+pub(super) use walk::{all_steps, done, journal, stages};
+
+/// The time of every entry and of the facts.
+pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
+
+pub(crate) fn node_id(number: u8) -> NodeUuid {
+    NodeUuid(Uuid::from_u128(0x10_00 + u128::from(number)))
+}
+
+pub(super) fn node_name(number: u8) -> NodeName {
+    NodeName::new(&format!("node{number}")).expect("valid")
+}
+
+pub(crate) fn node(number: u8) -> Node {
+    Node {
+        master_candidate: number == 1,
+        ..Node::new(
+            node_id(number),
+            node_name(number),
+            format!("192.0.2.{number}:1811"),
+            GroupUuid(Uuid::from_u128(0x40_00)),
+            NOW,
+        )
+    }
+}
+
+pub(super) fn web1() -> InstanceName {
+    InstanceName::new("web1").expect("valid")
+}
+
+pub(super) fn instance_id() -> InstanceUuid {
+    InstanceUuid(Uuid::from_u128(0x20_01))
+}
+
+fn debian() -> OsDefinition {
+    let (name, api_versions) = ("debian".into(), vec![10]);
+    OsDefinition { name, api_versions, trusted: true, ..OsDefinition::default() }
+}
+
+fn movable(report: gantry_model::rpc::report::GuestReport) -> Box<MovableGuest> {
+    Box::new(MovableGuest {
+        cpu_level: 0,
+        not_live: None,
+        report,
+        machine: None,
+        version: "1.0".to_owned(),
+        fits: FittingVersions::Same,
+        places: BTreeMap::new(),
+        dimms: Vec::new(),
+    })
+}
+
+/// `web1` on node 2, stopped, with two disks.
+pub(crate) fn instance() -> Instance {
+    let disk = |index: u32| Disk {
+        growth: None,
+        uuid: DiskUuid(Uuid::from_u128(0x60_00 + u128::from(index))),
+        instance: instance_id(),
+        index,
+        size: MiB(1024),
+        mode: DiskMode::Rw,
+        name: None,
+        location: DiskLocation::File { path: format!("/srv/disks/web1/{index}") },
+        damage: None,
+        origin: None,
+    };
+    Instance {
+        uuid: instance_id(),
+        name: web1(),
+        primary: node_id(2),
+        secondary: None,
+        hvparams: HvOverrides::none(HypervisorKind::Fake),
+        beparams: BackendOverrides::default(),
+        os: String::new(),
+        osparams: BTreeMap::new(),
+        osparams_private: PrivateParams::default(),
+        disk_template: DiskTemplate::File,
+        disks: vec![disk(0), disk(1)],
+        nics: Vec::new(),
+        admin_state: AdminState::Down,
+        run_epoch: RunEpoch(3),
+        open_migration: None,
+        unstopped: BTreeSet::new(),
+        snapshots: Vec::new(),
+        ctime: NOW,
+        mtime: NOW,
+        serial: Serial(1),
+        tags: Vec::new(),
+        network_port: None,
+    }
+}
+
+/// For node 9.
+pub(super) fn token() -> JoinTokenRecord {
+    JoinTokenRecord {
+        secret_hash: "secret".into(),
+        node_name: node_name(9),
+        node: node_id(9),
+        expires: Timestamp(NOW.0 + 1),
+        shown_to: BTreeSet::new(),
+        redeemed_by: None,
+        terms: NodeTerms::default(),
+        readd: None,
+        priority: 0,
+        reason: Vec::new(),
+    }
+}
+
+pub(super) fn authority(fingerprint: &str) -> AuthorityRecord {
+    AuthorityRecord {
+        fingerprint: fingerprint.into(),
+        certificate: format!("<{fingerprint}>"),
+        cross_certificate: String::new(),
+    }
+}
+
+fn sealed() -> SealedSecret {
+    SealedSecret { generation: KeyGeneration(1), nonce: vec![0; 12], sealed: vec![1; 32] }
+}
+
+fn cluster() -> Cluster {
+    Cluster {
+        enabled_hypervisors: vec![HypervisorKind::Fake],
+        enabled_disk_templates: vec![
+            DiskTemplate::File,
+            DiskTemplate::FakeMirrored,
+            DiskTemplate::Diskless,
+        ],
+        file_storage_dir: "/srv/disks".into(),
+        candidate_pool_size: 3,
+        // As in Ganeti, whose output some tests compare with.
+        beparams: BackendParams { maxmem: 128, minmem: 128, ..BackendParams::default() },
+        ..Cluster::new(
+            ClusterUuid(Uuid::from_u128(0x50_00)),
+            ClusterName::new("cluster.example").expect("valid"),
+            NOW,
+        )
+    }
+}
+
+/// Three nodes of which node 1 is the master, and what they say of themselves.
+#[derive(Clone, Debug)]
+pub(crate) struct Rig {
+    pub(crate) state: ClusterState,
+    pub(super) nodes: Nodes,
+    pub(super) info: NodeInfo,
+    pub(super) storage_free: MiB,
+    /// Whether something has the disks open.
+    pub(super) in_use: bool,
+    pub(super) image_size: MiB,
+    /// What single nodes say of themselves instead.
+    pub(super) infos: BTreeMap<NodeUuid, NodeInfo>,
+    /// Given instead of every answer.
+    pub(super) instead: Option<Fact>,
+    /// Nodes that answer nothing.
+    pub(super) silent: BTreeSet<NodeUuid>,
+    /// Given to the question whether a guest can run.
+    pub(super) can_run: Fact,
+    /// Whether replicas of disks have everything.
+    pub(super) in_sync: bool,
+    /// What new ids follow from.
+    pub(super) seed: u64,
+    /// What is wrong with the replicas of each node.
+    pub(super) troubles: BTreeMap<NodeUuid, ReplicaTrouble>,
+    /// Whether the hypervisor can move running guests.
+    pub(super) movable: bool,
+    /// What every node has for every hook.
+    pub(super) scripts: HookScripts,
+    /// What programs that choose nodes answer.
+    pub(super) allocator: Fact,
+    /// Where images are missing.
+    pub(super) no_image_at: Option<NodeUuid>,
+}
+
+impl Rig {
+    pub(crate) fn new() -> Self {
+        let info = NodeInfo {
+            memory_total: MiB(4096),
+            memory_free: MiB(2048),
+            pools: vec![PoolReport {
+                template: DiskTemplate::File,
+                name: "/srv/disks".into(),
+                total: MiB(200_000),
+                free: MiB(100_000),
+                spindles: Default::default(),
+            }],
+            cpus: 4,
+            hypervisors: vec![(HypervisorKind::Fake, "fake".into())],
+            ..NodeInfo::default()
+        };
+        let mut rig = Self {
+            state: ClusterState::default(),
+            nodes: Nodes::default(),
+            info,
+            storage_free: MiB(100_000),
+            in_use: false,
+            image_size: MiB(10),
+            infos: BTreeMap::new(),
+            instead: None,
+            silent: BTreeSet::new(),
+            can_run: Fact::CanRun { warnings: Vec::new() },
+            in_sync: true,
+            troubles: BTreeMap::new(),
+            seed: 7,
+            movable: true,
+            scripts: HookScripts::default(),
+            allocator: Fact::No { reason: "there is no such program".into() },
+            no_image_at: None,
+        };
+        rig.init(node(1));
+        let more = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
+        rig.config(&more).expect("new nodes");
+        rig
+    }
+
+    /// The master alone.
+    pub(super) fn alone() -> Self {
+        let mut rig = Self::new();
+        rig.state = ClusterState::default();
+        rig.init(node(1));
+        rig
+    }
+
+    /// With authority `old`, which every node believes.
+    pub(super) fn with_authority() -> Self {
+        let mut rig = Self::new();
+        let old = authority("old");
+        let name = SecretName::authority(&old.fingerprint);
+        let expected = KeyGeneration(0);
+        let rotate =
+            TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed())]) };
+        for change in [rotate, TrustChange::AuthorityFound(old.clone())] {
+            rig.config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
+        }
+        let believed = rig.state.nodes.keys().map(|node| (*node, old.certificate.clone()));
+        rig.nodes.believed = believed.collect();
+        rig
+    }
+
+    /// With `web1`, its disks there.
+    pub(super) fn with_instance() -> Self {
+        let mut rig = Self::new();
+        let disks = instance().disks;
+        rig.nodes.disks = disks.iter().map(|disk| ((node_id(2), disk.uuid), None)).collect();
+        rig.nodes.sizes = disks.iter().map(|disk| ((node_id(2), disk.uuid), disk.size)).collect();
+        rig.config(&[ConfigDelta::InstanceAdd(Box::new(instance()))]).expect("a new instance");
+        rig
+    }
+
+    /// With `web1` running.
+    pub(super) fn with_running() -> Self {
+        let mut rig = Self::with_instance();
+        rig.mark(AdminState::Up);
+        rig.hold(GuestState::Running, instance().run_epoch);
+        rig
+    }
+
+    fn init(&mut self, node: Node) {
+        let group = NodeGroup::new(node.group, GroupName::new("default").expect("valid"), NOW);
+        let uuid = node.uuid;
+        let init = InitCluster { cluster: cluster(), group, node, level: STATE_LEVEL };
+        assert_eq!(self.apply(Command::Init(Box::new(init))), Applied::Done);
+        assert!(matches!(self.apply(Command::TakeOver { node: uuid }), Applied::Reign(_)));
+    }
+
+    fn apply(&mut self, command: Command) -> Applied {
+        self.state.apply(self.state.revision.next(), &Entry { at: NOW, command })
+    }
+
+    pub(crate) fn config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
+        let command = Command::Config { reign: self.state.reign, deltas: deltas.to_vec() };
+        match self.apply(command) {
+            Applied::Refused(fault) => Err(fault),
+            _ => Ok(()),
+        }
+    }
+
+    /// Another node is the master.
+    pub(super) fn take_over(&mut self, number: u8) {
+        let applied = self.apply(Command::TakeOver { node: node_id(number) });
+        assert!(matches!(applied, Applied::Reign(_)));
+    }
+
+    /// Changes the cluster object, which no opcode does yet.
+    pub(super) fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
+        let mut cluster = self.state.cluster.as_deref().expect("there is one").clone();
+        change(&mut cluster);
+        self.state.cluster = Some(cluster.into());
+    }
+
+    /// Changes a node object, which no opcode does yet.
+    pub(super) fn change_node(&mut self, number: u8, change: impl FnOnce(&mut Node)) {
+        let mut node = node(number);
+        change(&mut node);
+        self.state.nodes.insert(node.uuid, node.into());
+    }
+
+    pub(super) fn mark(&mut self, admin_state: AdminState) {
+        let change = InstanceChange::AdminState(admin_state);
+        let instance = self.instance().uuid;
+        let delta = ConfigDelta::InstanceChange { instance, expected: None, change };
+        self.config(&[delta]).expect("there is an instance");
+    }
+
+    /// The hypervisor of node 2 holds a guest of `web1`.
+    pub(super) fn hold(&mut self, state: GuestState, epoch: RunEpoch) {
+        let spec =
+            crate::steps::guest::spec(&self.state, &instance(), epoch).expect("there is a cluster");
+        self.nodes.guests.insert(instance_id(), guest_of(&spec, state));
+        self.nodes.places.insert(instance_id(), node_id(2));
+    }
+
+    pub(super) fn instance(&self) -> &Instance {
+        self.state.instance_by_name(&web1()).expect("there is one")
+    }
+
+    fn mirror(&self, node: NodeUuid, disk: DiskUuid) -> MirrorState {
+        MirrorState {
+            role: self.nodes.disks.get(&(node, disk)).copied().flatten(),
+            in_sync: self.in_sync,
+            is_inconsistent: false,
+            missing: MiB(0),
+            trouble: self.troubles.get(&node).copied(),
+        }
+    }
+
+    fn answer(&self, node: NodeUuid, query: &FactQuery) -> Fact {
+        if let Some(fact) = &self.instead {
+            return fact.clone();
+        }
+        if self.silent.contains(&node) {
+            return Fact::Unreachable { reason: "no route".into() };
+        }
+        match query {
+            FactQuery::Node => {
+                let mut info = self.infos.get(&node).unwrap_or(&self.info).clone();
+                let here = self.nodes.guests.values();
+                let here = here.filter(|g| self.nodes.places.get(&g.instance) == Some(&node));
+                info.memory_guests.extend(here.map(|guest| (guest.instance, guest.memory)));
+                Fact::Node(info)
+            }
+            FactQuery::Host { name, .. } if name.starts_with("unknown") => {
+                Fact::No { reason: "it does not resolve".into() }
+            }
+            FactQuery::Host { .. } => Fact::Host([192, 0, 2, 99].into()),
+            FactQuery::BootId => Fact::BootId(self.info.boot_id),
+            FactQuery::Movable { .. } if !self.movable => {
+                Fact::No { reason: "kvm cannot move running guests".into() }
+            }
+            FactQuery::Guest { instance, .. } => {
+                Fact::Guest(self.nodes.guest(node, *instance).cloned())
+            }
+            FactQuery::Movable(spec) => {
+                Fact::Movable(self.nodes.guest(node, spec.instance).cloned().map(movable))
+            }
+            FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
+            FactQuery::Mirror(disk) => Fact::Mirror(self.mirror(node, disk.uuid)),
+            FactQuery::DiskRoom(disk) => {
+                let (size, free) = (self.nodes.size(node, disk), self.storage_free);
+                Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use, has_fraction: false })
+            }
+            FactQuery::CanRun(_) => self.can_run.clone(),
+            FactQuery::Checkup(checkup) => self.nodes.examine(node, checkup),
+            FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
+            FactQuery::Providers => Fact::Providers(Vec::new()),
+            FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
+            FactQuery::Exports => Fact::Exports(self.nodes.exports_on(node)),
+            FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
+            FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
+            FactQuery::Victims { .. } => Fact::Backups(Vec::new()),
+            FactQuery::Backup { .. } | FactQuery::Offered { .. } => {
+                Fact::Export(super::samples::backups::found())
+            }
+            FactQuery::Remarks { .. } => Fact::Remarks { lines: Vec::new(), progress: None },
+            FactQuery::Volumes => Fact::Volumes(Vec::new()),
+            FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
+            FactQuery::Image { .. } if self.no_image_at == Some(node) => {
+                Fact::No { reason: "there is no image".into() }
+            }
+            FactQuery::Image { .. } => Fact::Image { size: self.image_size },
+            FactQuery::Hooks { .. } => Fact::Hooks(self.scripts.clone()),
+            FactQuery::Allocator { .. } => self.allocator.clone(),
+            FactQuery::HasAllocator { program } if program == "missing" => {
+                Fact::No { reason: "iallocator module 'missing' not found".into() }
+            }
+            FactQuery::HasAllocator { .. } => Fact::HasAllocator,
+            FactQuery::DelaySocket => Fact::DelaySocket { path: "/tmp/delay/sock".into() },
+            FactQuery::NewAuthority => Fact::NewAuthority(Box::new((authority("new"), sealed()))),
+        }
+    }
+
+    pub(super) fn facts(&self, op: &OpCode) -> Result<Facts, Fault> {
+        let answered = |(node, query): (NodeUuid, FactQuery)| {
+            let fact = self.answer(node, &query);
+            (node, query, fact)
+        };
+        let answers = crate::facts(op, &self.state)?.into_iter().map(answered).collect();
+        let mut facts = Facts { now: NOW, seed: [self.seed, 0], answers };
+        for _ in 0..crate::more_rounds(op) {
+            let more = crate::more_facts(op, &self.state, &facts);
+            facts.answers.extend(more.into_iter().map(answered));
+        }
+        Ok(facts)
+    }
+
+    /// Asks the nodes and decides.
+    pub(super) fn check(&self, op: &OpCode) -> Result<PlanRecord, Fault> {
+        crate::check(op, &self.state, &self.facts(op)?)
+    }
+
+    /// The message of a refusal, by the facts or by the check.
+    pub(super) fn refusal(&self, op: impl Into<OpCode>) -> (FaultCode, String) {
+        let fault = self.check(&op.into()).expect_err("it is not refused");
+        (fault.code, fault.message)
+    }
+
+    /// All stages, each as text: `node/a=exclusive`; nodes and instances by their names.
+    pub(super) fn locks(&self, op: impl Into<OpCode>) -> Vec<Vec<String>> {
+        let op = op.into();
+        let stages = stages(&op, &self.state).expect("locks can be named");
+        let text = |stage: LockStage| {
+            let changes = stage.changes.into_iter();
+            let mut lines = changes.map(|(name, change)| format!("{name} {change:?}"));
+            let mut stage: Vec<String> = lines.by_ref().collect();
+            for number in 1..4 {
+                let uuid = node_id(number).to_string();
+                stage.iter_mut().for_each(|l| *l = l.replace(&uuid, node_name(number).as_str()));
+            }
+            stage
+        };
+        stages.into_iter().map(text).collect()
+    }
+
+    /// The names of all steps, of an opcode that is not refused.
+    pub(super) fn step_names(&self, op: impl Into<OpCode>) -> Vec<String> {
+        let op = op.into();
+        let plan = self.check(&op).expect("it is refused");
+        all_steps(&op, &plan).into_iter().map(|step| step.name).collect()
+    }
+
+    /// Does an act; a wait is nothing.
+    pub(super) fn act(&mut self, act: &Act) -> Result<(), Fault> {
+        match act {
+            Act::Call { node, call } => {
+                let _path_is_valid = node_path(*node);
+                self.nodes.call(*node, call)
+            }
+            Act::Config(deltas) => self.config(deltas),
+            Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => Ok(()),
+        }
+    }
+
+    /// Checks and does all steps; gives the answer.
+    pub(super) fn run(&mut self, op: impl Into<OpCode>) -> serde_json::Value {
+        let op = op.into();
+        let plan = self.check(&op).expect("it is refused");
+        for step in all_steps(&op, &plan) {
+            self.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        }
+        journal(&op, &plan).1
+    }
+}

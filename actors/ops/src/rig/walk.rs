@@ -1,0 +1,61 @@
+//! From the journal of an opcode to its next step, as a job goes. All steps succeed.
+
+use gantry_engine::jobs::{LockStage, Next};
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
+use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
+use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
+
+/// Of a machine that is off and has a broken disk.
+fn helper_says(call: &NodeCall) -> Option<OobAnswer> {
+    let NodeCall::NodeOob(call) = call else { return None };
+    match call.action {
+        OobAction::PowerStatus => Some(OobAnswer::Powered(false)),
+        OobAction::Health => {
+            Some(OobAnswer::Health(vec![("disk0".to_owned(), HealthStatus::Critical)]))
+        }
+        OobAction::PowerCycle | OobAction::PowerOff | OobAction::PowerOn => None,
+    }
+}
+
+/// All stages of the locks of an opcode.
+pub(crate) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>, Fault> {
+    let mut stages = Vec::new();
+    loop {
+        let stage = crate::locks(op, u32::try_from(stages.len()).expect("few"), state)?;
+        let last = stage.last;
+        stages.push(stage);
+        if last {
+            return Ok(stages);
+        }
+        assert!(stages.len() < 8, "no stage is the last");
+    }
+}
+
+pub(crate) fn done(step: Step) -> StepRecord {
+    let answer = match &step.act {
+        Act::Call { call, .. } => {
+            helper_says(call).map(CallAnswer::Oob).or(crate::samples::images::answer(call))
+        }
+        Act::Config(_) | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => None,
+    };
+    let outcome = CallOutcome { answer, ..CallOutcome::default() };
+    StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None }
+}
+
+/// All steps, asked for one after the other, as a job does.
+pub(crate) fn journal(op: &OpCode, plan: &PlanRecord) -> (Vec<StepRecord>, serde_json::Value) {
+    let mut journal = Vec::new();
+    loop {
+        match crate::next(op, plan, &journal).expect("the plan can be read") {
+            Next::Step(step) => journal.push(done(*step)),
+            Next::Finish(answer) => return (journal, answer),
+        }
+    }
+}
+
+pub(crate) fn all_steps(op: &OpCode, plan: &PlanRecord) -> Vec<Step> {
+    journal(op, plan).0.into_iter().map(|record| record.step).collect()
+}

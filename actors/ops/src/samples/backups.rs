@@ -1,0 +1,56 @@
+//! Cases of repositories and backups.
+
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::backups::{BackupId, BackupInfo};
+use gantry_model::config::exports::FoundExport;
+use gantry_model::opcodes::OpCode;
+use serde_json::{Value, json};
+
+use super::Sample;
+use super::disks::{with_drbd, with_stopped};
+use super::exports::{import, with_export, with_kvm};
+use super::model::op;
+use crate::rig::Rig;
+
+fn add(more: Value) -> OpCode {
+    let mut fields =
+        json!({ "name": "main", "place": "/srv/b", "secrets": { "key": "5e".repeat(32) } });
+    more.as_object().into_iter().flatten().for_each(|(key, value)| fields[key] = value.clone());
+    op("REPOSITORY_SET", fields)
+}
+
+pub(crate) fn with_repository(mut rig: Rig) -> Rig {
+    rig.run(add(json!({})));
+    rig
+}
+
+/// Every repository has one backup: of an instance with two files.
+pub(crate) fn found() -> Option<Box<FoundExport>> {
+    let rig = with_export();
+    rig.state.nodes.keys().find_map(|node| rig.nodes.export(*node, "web1"))
+}
+
+pub(crate) fn catalog() -> Vec<BackupInfo> {
+    vec![BackupInfo::unreadable(BackupId(1), None, 1)]
+}
+
+pub(super) fn all() -> Vec<Sample> {
+    let named = |name, op, rig| Sample { name, op, rig: with_repository(rig) };
+    let web1 = || json!({ "instance_name": "web1" });
+    let stopped = || with_stopped(DiskTemplate::Drbd);
+    let first_disk = json!({ "instance_name": "web1", "disks": [0] });
+    let live = json!({ "mode": "restore", "live": true, "hypervisor": "kvm" });
+    vec![
+        Sample { name: "add repository", op: add(json!({})), rig: Rig::new() },
+        named("remove repository", op("REPOSITORY_REMOVE", json!({ "name": "main" })), Rig::new()),
+        named("list repositories", op("REPOSITORY_QUERY", json!({})), Rig::new()),
+        named("back up running", op("BACKUP_CREATE", web1()), with_drbd()),
+        named("back up stopped", op("BACKUP_CREATE", web1()), stopped()),
+        named("catalog", op("BACKUP_CATALOG", web1()), Rig::new()),
+        named("verify backups", op("BACKUP_VERIFY", web1()), Rig::new()),
+        named("prune", op("BACKUP_PRUNE", json!({})), Rig::new()),
+        named("restore", import(json!({ "mode": "restore" })), Rig::new()),
+        named("restore live", import(live), with_kvm()),
+        named("restore a disk", op("BACKUP_RESTORE_DISKS", first_disk), stopped()),
+    ]
+}

@@ -1,0 +1,130 @@
+//! Cases of the opcodes on disks.
+
+use gantry_model::config::{DiskTemplate, ReplicaTrouble};
+use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::params::HypervisorKind;
+use serde_json::{Value, json};
+
+use super::model::{modify, op};
+use super::{Sample, create, create_mirrored, shutdown, with_mirrored_down};
+use crate::rig::{Rig, node_id};
+
+pub(crate) fn replace(mut fields: Value) -> OpCode {
+    fields["instance_name"] = json!("web1");
+    op("INSTANCE_REPLACE_DISKS", fields)
+}
+
+pub(crate) fn with_lvm() -> Rig {
+    let mut rig = Rig::new();
+    rig.change_cluster(|cluster| {
+        cluster.enabled_disk_templates.extend([DiskTemplate::Plain, DiskTemplate::Drbd]);
+        cluster.policy.disk_templates.clone_from(&cluster.enabled_disk_templates);
+        cluster.settings.vg_name = Some("vg0".into());
+    });
+    rig
+}
+
+fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
+    op.disks.truncate(1);
+    InstanceCreate { disk_template, ..op }
+}
+
+/// `web1` runs on node 2, with one DRBD disk and its replica on node 3.
+pub(crate) fn with_drbd() -> Rig {
+    let mut rig = with_lvm();
+    rig.run(one_disk(DiskTemplate::Drbd, create_mirrored()));
+    Rig { seed: 8, ..rig }
+}
+
+/// `web1` is stopped on node 2, and has one disk.
+pub(crate) fn with_stopped(template: DiskTemplate) -> Rig {
+    let mut rig = with_lvm();
+    rig.run(one_disk(template, if template.is_mirrored() { create_mirrored() } else { create() }));
+    rig.run(shutdown());
+    Rig { seed: 8, ..rig }
+}
+
+pub(crate) fn convert(template: DiskTemplate) -> OpCode {
+    let node = template.is_mirrored().then_some("node3");
+    modify(json!({ "disk_template": template, "remote_node": node }))
+}
+
+/// `web1` runs under KVM on node 2, and has one disk.
+pub(crate) fn with_kvm(template: DiskTemplate) -> Rig {
+    let mut rig = with_lvm();
+    rig.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
+    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    rig.run(one_disk(
+        template,
+        InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() },
+    ));
+    Rig { seed: 8, ..rig }
+}
+
+pub(crate) fn on_snapshot(verb: &str, name: &str) -> OpCode {
+    let fields = json!({ "instance_name": "web1", "snapshot_name": name });
+    op(&format!("INSTANCE_{verb}_SNAPSHOT"), fields)
+}
+
+/// `web1` is stopped, and has the snapshot `old`.
+pub(crate) fn with_snapshot() -> Rig {
+    let mut rig = with_stopped(DiskTemplate::File);
+    rig.run(on_snapshot("TAKE", "old"));
+    Rig { seed: 9, ..rig }
+}
+
+pub(crate) fn move_live() -> OpCode {
+    op("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node3", "live": true }))
+}
+
+pub(super) fn all() -> Vec<Sample> {
+    use DiskTemplate::{Drbd, File, Plain};
+    let named = |name, op, rig| Sample { name, op, rig };
+    let web1 = json!({ "instance_name": "web1" });
+    let to_node3 = json!({ "instance_name": "web1", "target_node": "node3" });
+    let mut lost = with_stopped(Drbd);
+    lost.nodes.disks.clear();
+    lost.nodes.sizes.clear();
+    lost.nodes.images.clear();
+    let mut split = with_drbd();
+    split.troubles.insert(node_id(3), ReplicaTrouble::StandAlone);
+    let keep = json!({ "instance_name": "web1", "keep_node": "node2" });
+    let new_node = json!({ "mode": "replace_new_secondary" });
+    let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });
+    let elsewhere = json!({ "instance_name": "web1", "pnode": "node1", "snode": "node3" });
+    vec![
+        named(
+            "providers",
+            op("EXT_STORAGE_DIAGNOSE", json!({ "output_fields": ["name"] })),
+            with_lvm(),
+        ),
+        named("systems", op("OS_DIAGNOSE", json!({ "output_fields": ["name"] })), with_lvm()),
+        named(
+            "install on DRBD",
+            gantry_model::opcodes::InstanceCreate {
+                os_type: Some("debian".into()),
+                ..one_disk(Drbd, create_mirrored())
+            }
+            .into(),
+            with_lvm(),
+        ),
+        named("recreate elsewhere", op("INSTANCE_RECREATE_DISKS", anywhere), lost.clone()),
+        named("resolve a split brain", op("INSTANCE_RESOLVE_SPLIT_BRAIN", keep), split),
+        named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
+        named("move live", move_live(), with_kvm(Plain)),
+        named("convert live", convert(File), with_kvm(Plain)),
+        named("take a snapshot", on_snapshot("TAKE", "new"), with_snapshot()),
+        named("revert to a snapshot", on_snapshot("REVERT", "old"), with_snapshot()),
+        named("remove a snapshot", on_snapshot("REMOVE", "old"), with_snapshot()),
+        named("create on DRBD", one_disk(Drbd, create_mirrored()).into(), with_lvm()),
+        named("renew replicas", replace(json!({ "mode": "replace_on_secondary" })), with_drbd()),
+        named("move replicas", replace(new_node), with_drbd()),
+        named("move", op("INSTANCE_MOVE", to_node3), Rig { seed: 8, ..Rig::with_running() }),
+        named("recreate", op("INSTANCE_RECREATE_DISKS", web1.clone()), lost),
+        named("activate", op("INSTANCE_ACTIVATE_DISKS", web1.clone()), with_mirrored_down()),
+        named("deactivate", op("INSTANCE_DEACTIVATE_DISKS", web1), with_mirrored_down()),
+        named("convert to DRBD", convert(Drbd), with_stopped(Plain)),
+        named("convert to plain", convert(Plain), with_stopped(Drbd)),
+        named("convert by copying", convert(Drbd), with_stopped(File)),
+    ]
+}

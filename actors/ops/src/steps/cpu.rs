@@ -1,0 +1,15 @@
+//! The processors that guests get by default.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::ids::NodeUuid;
+
+/// The highest level that a guest gets by default. Many new processors lack AVX-512, and running
+/// guests could not migrate to such a node once it has joined.
+const CPU_LEVEL_MAX: u8 = 3;
+
+/// What all nodes in the group of this one have. Offline nodes count, because they come back.
+pub(crate) fn common_cpu_level(state: &ClusterState, node: NodeUuid) -> u8 {
+    let group = state.nodes.get(&node).map(|node| node.group);
+    let hosts = state.nodes.values().filter(|it| it.vm_capable && Some(it.group) == group);
+    hosts.map(|it| it.cpu_level).min().unwrap_or_default().min(CPU_LEVEL_MAX)
+}

@@ -1,0 +1,44 @@
+//! Disks whose content must not be started, captured or backed up.
+
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskDamage, Instance};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::steps::{Act, Step};
+
+use crate::instance::check_not_reverting;
+use crate::wrong_state;
+
+/// All disks have what a guest has left on them.
+pub(crate) fn check_intact(instance: &Instance) -> Result<(), Fault> {
+    for disk in &instance.disks {
+        if let Some(damage) = disk.damage {
+            let advice = DiskTrouble::Damaged(damage).advice(&instance.name, disk);
+            return Err(wrong_state(format!(
+                "disk {} of instance {} cannot be used: {advice}",
+                disk.index, instance.name
+            )));
+        }
+    }
+    check_not_reverting(instance)
+}
+
+/// Records the damage, or its end. It is never rolled back.
+pub(crate) fn record(
+    instance: InstanceUuid,
+    disks: Vec<DiskUuid>,
+    damage: Option<DiskDamage>,
+) -> Step {
+    let name = if damage.is_some() { "mark disks as unusable" } else { "mark disks as usable" };
+    let change = InstanceChange::DiskDamage { disks, damage };
+    Step::new(name, Act::change(ConfigDelta::InstanceChange { instance, expected: None, change }))
+        .settles()
+}
+
+/// For disks that have got a complete new content. No step if none of them was damaged.
+pub(crate) fn clear(instance: &Instance, disks: &[DiskUuid]) -> Option<Step> {
+    let is_needed =
+        instance.disks.iter().any(|disk| disk.damage.is_some() && disks.contains(&disk.uuid));
+    is_needed.then(|| record(instance.uuid, disks.to_vec(), None))
+}

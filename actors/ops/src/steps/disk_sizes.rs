@@ -1,0 +1,63 @@
+//! The real sizes of disks. A storage may round a disk up, and a script may enlarge one; the guest
+//! then uses all of it.
+
+use gantry_model::config::{Disk, Instance, Node, Volume};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::StepRecord;
+use gantry_model::units::MiB;
+
+use crate::{need, wrong_state};
+
+/// Asks the primary node for the size of each disk.
+pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
+    let volumes = instance.volumes(instance.primary).into_iter();
+    volumes.map(|volume| (instance.primary, Question::disk_room(volume).into())).collect()
+}
+
+/// The size that a copy of a volume needs.
+pub(crate) fn size_of_copy(facts: &Facts, node: &Node, volume: Volume) -> Result<MiB, Fault> {
+    let missing = wrong_state(format!("disk {} does not exist on its node", volume.index));
+    need(facts, node, &Question::disk_room(volume))?.rounded_up().ok_or(missing)
+}
+
+/// The instance with the sizes that copies of its disks need.
+pub(crate) fn measured(facts: &Facts, node: &Node, instance: &Instance) -> Result<Instance, Fault> {
+    let mut measured = instance.clone();
+    for (disk, volume) in measured.disks.iter_mut().zip(instance.volumes(node.uuid)) {
+        disk.size = size_of_copy(facts, node, volume)?;
+    }
+    Ok(measured)
+}
+
+/// The answer of each step so far that has created or grown a replica of the disk.
+fn allocations(disk: &Disk, done: &[StepRecord]) -> Vec<Option<Allocation>> {
+    let of_disk = |record: &StepRecord| {
+        let created =
+            record.call::<DiskCreate>().map(|call| (&call.disk, record.answer::<DiskCreate>()));
+        let grown = record.call::<DiskGrow>().map(|call| (&call.disk, record.answer::<DiskGrow>()));
+        let (volume, answer) = created.or(grown)?;
+        (volume.uuid == disk.uuid).then(|| answer.copied())
+    };
+    done.iter().filter_map(of_disk).collect()
+}
+
+/// Whether every storage that has given the disk space has said that this reads as zeros.
+pub(crate) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
+    let all = allocations(disk, done);
+    !all.is_empty() && all.iter().all(|answer| answer.is_some_and(|new| new.reads_as_zeros))
+}
+
+/// The disk with the size that its storage has given it.
+pub(crate) fn allocated_disk(disk: &Disk, done: &[StepRecord]) -> Disk {
+    let sizes = allocations(disk, done).into_iter().flatten().map(|new| new.size);
+    Disk { size: sizes.min().unwrap_or_default().max(disk.size), ..disk.clone() }
+}
+
+/// The same for all disks. Only steps after those that allocate may depend on it.
+pub(crate) fn allocated(instance: &Instance, done: &[StepRecord]) -> Instance {
+    let disks = instance.disks.iter().map(|disk| allocated_disk(disk, done)).collect();
+    Instance { disks, ..instance.clone() }
+}

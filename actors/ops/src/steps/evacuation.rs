@@ -1,0 +1,173 @@
+//! Moving instances off their nodes: what the evacuation of a node or group and a change of group
+//! share (rows O30, O50, O56). An allocator places all of them together, and each gets a job.
+//!
+//! Nothing is submitted unless every instance has a place. A running guest is migrated, and never
+//! restarted unless that was asked for or its node is offline.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Reach;
+use gantry_model::config::{AdminState, Instance};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{GroupUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::messages::NewJob;
+use gantry_model::names::{GroupName, NodeName};
+use gantry_model::opcodes::{
+    InstanceFailover, InstanceMigrate, InstanceReplaceDisks, OpCode, SHUTDOWN_TIMEOUT,
+};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+
+use super::follow_ups::FollowUps;
+use super::guest;
+use crate::allocator::{Choice, Leaving, Wanted, takers};
+use crate::{allocator, some_names, wrong_input};
+
+/// Waits until no instance is on its way to or from these nodes.
+pub(crate) fn node_locks(
+    nodes: impl Iterator<Item = NodeUuid>,
+) -> impl Iterator<Item = (LockName, LockMode)> {
+    guest::node_locks(nodes).map(|(name, _)| (name, LockMode::Shared))
+}
+
+/// The groups that were named, or all others.
+pub(crate) fn target_groups(
+    state: &ClusterState,
+    from: Option<GroupUuid>,
+    named: &[GroupName],
+) -> Result<Vec<GroupUuid>, Fault> {
+    let groups = named.iter().map(|name| state.find_group(name).map(|group| group.uuid));
+    let mut groups = groups.collect::<Result<Vec<_>, _>>()?;
+    if groups.iter().any(|group| Some(*group) == from) {
+        return Err(wrong_input("target_groups: the group that is left cannot be a target"));
+    }
+    if named.is_empty() {
+        groups.extend(state.groups.keys().filter(|group| Some(**group) != from));
+    }
+    match groups.is_empty() {
+        true => Err(wrong_input("There are no possible target groups")),
+        false => Ok(groups),
+    }
+}
+
+/// The ids of the target groups, for hooks.
+pub(crate) fn listed(leaving: Result<Leaving<'_>, Fault>) -> String {
+    let groups = leaving.ok().and_then(|leaving| leaving.groups).unwrap_or_default();
+    groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+}
+
+fn choice<'a>(
+    iallocator: Option<&'a String>,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+    leaving: Leaving<'a>,
+) -> Result<Choice<'a>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let mut nodes = takers(state);
+    nodes.retain(|node| leaving.groups.as_ref().is_none_or(|groups| groups.contains(&node.group)));
+    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::allocator(iallocator, cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Away(leaving), fit })
+}
+
+/// What an allocator program is asked, if one is to choose.
+pub(crate) fn more_facts<'a>(
+    iallocator: Option<&'a String>,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+    leaving: Result<Leaving<'a>, Fault>,
+) -> Vec<(NodeUuid, FactQuery)> {
+    allocator::question(iallocator, state, || choice(iallocator, state, facts, leaving?))
+}
+
+/// A job for each instance.
+pub(crate) fn plan<'a>(
+    iallocator: Option<&'a String>,
+    (state, facts): (&'a ClusterState, &'a Facts),
+    leaving: Leaving<'a>,
+    restarts: bool,
+) -> Result<FollowUps, Fault> {
+    let mut instances = leaving.instances.clone();
+    instances.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut plan = FollowUps::default();
+    if instances.is_empty() {
+        plan.lines.push(" - INFO: No instances to move".to_owned());
+        return Ok(plan);
+    }
+    let is_bound = |it: &&&Instance| it.disk_template.rules().reach == Reach::Node;
+    refuse(instances.iter().filter(is_bound).map(|it| (*it, "its disks exist only on its node")))?;
+    let places = choice(iallocator, state, facts, leaving)?.choose_all()?;
+    refuse(instances.iter().filter_map(|it| Some((*it, places.of(&it.name).err()?))))?;
+    for instance in instances {
+        let nodes = places.of(&instance.name).unwrap_or_default();
+        add_job(&mut plan, state, (instance, nodes), restarts);
+    }
+    Ok(plan)
+}
+
+/// The job that takes an instance to these nodes, the primary one first. A mirrored instance only
+/// moves to its secondary node, so it may need a copy of its disks before that, and one after.
+pub(crate) fn add_job(
+    plan: &mut FollowUps,
+    state: &ClusterState,
+    (instance, nodes): (&Instance, &[NodeName]),
+    restarts: bool,
+) {
+    let Some(target) = nodes.first() else { return };
+    let name = |node: NodeUuid| state.nodes.get(&node).map(|node| &node.name);
+    let (mut primary, mut secondary) = (name(instance.primary), instance.secondary.and_then(name));
+    let mut is_offline = state.nodes.get(&instance.primary).is_none_or(|node| node.offline);
+    let mut ops = Vec::new();
+    let mut add = |(op, how): (OpCode, &str), node: &NodeName| {
+        plan.lines.push(format!(" - INFO: Instance {} {how} node {node}", instance.name));
+        ops.push(op.into());
+    };
+    let copy = |node: &NodeName| {
+        let op = InstanceReplaceDisks::to_node(instance.name.clone(), node.clone());
+        (op.into(), "will get secondary replicas on")
+    };
+    // Twice if the primary node is offline: nothing can be copied from there.
+    while primary != Some(target) {
+        let next = secondary.filter(|_| is_offline).unwrap_or(target);
+        if secondary.is_some_and(|secondary| secondary != next) {
+            add(copy(next), next);
+        }
+        add(way_to(instance, next, restarts || is_offline), next);
+        (secondary, primary, is_offline) = (secondary.and(primary), Some(next), false);
+    }
+    if let Some(wanted) = nodes.get(1).filter(|wanted| secondary.is_some_and(|it| it != *wanted)) {
+        add(copy(wanted), wanted);
+    }
+    plan.jobs.extend((!ops.is_empty()).then_some(NewJob { ops }));
+}
+
+fn refuse<'a, Reason: std::fmt::Display>(
+    stuck: impl Iterator<Item = (&'a Instance, Reason)>,
+) -> Result<(), Fault> {
+    let all = some_names(stuck.map(|(instance, why)| format!("{} ({why})", instance.name)));
+    all.map_or(Ok(()), |all| {
+        let text = format!("Unable to evacuate instances {all}; nothing was moved");
+        Err(Fault::new(FaultCode::InsufficientResources, text))
+    })
+}
+
+fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
+    let (name, target_node) = (instance.name.clone(), Some(target.clone()));
+    let is_up = instance.admin_state == AdminState::Up;
+    if is_up && !restarts {
+        let migrate = InstanceMigrate { target_node, ..InstanceMigrate::new(name) };
+        return (migrate.into(), "will be migrated to");
+    }
+    let failover = InstanceFailover {
+        instance_name: name,
+        shutdown_timeout: SHUTDOWN_TIMEOUT,
+        ignore_consistency: false,
+        unattended: false,
+        target_node,
+        iallocator: None,
+        ignore_ipolicy: false,
+    };
+    (failover.into(), if is_up { "will be restarted on" } else { "is stopped and will move to" })
+}
+
+#[cfg(test)]
+mod tests;

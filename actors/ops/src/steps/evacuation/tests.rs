@@ -1,0 +1,82 @@
+//! Which jobs evacuations and batches submit.
+
+use gantry_model::errors::FaultCode;
+use gantry_model::opcodes::OpCode;
+use serde_json::json;
+
+use crate::rig::{Rig, node_id};
+use crate::samples::model::{batch, op, with_movable, with_rack};
+use crate::samples::{shutdown, with_mirrored};
+
+fn evacuate(mode: &str) -> OpCode {
+    op("NODE_EVACUATE", json!({ "node_name": "node2", "mode": mode }))
+}
+
+/// Runs an opcode and the jobs that it submits, and returns their kinds.
+fn run_all(rig: &mut Rig, op: OpCode) -> Vec<&'static str> {
+    rig.run(op);
+    let jobs: Vec<OpCode> =
+        rig.state.jobs.values().map(|job| job.ops[0].input.op.clone()).collect();
+    let run = |op: OpCode| {
+        rig.run(op.clone());
+        op.op_id()
+    };
+    jobs.into_iter().map(run).collect()
+}
+
+// covers: O30
+#[test]
+fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
+    let (mut stopped, mut dead) = (with_movable(), with_movable());
+    stopped.run(shutdown());
+    dead.nodes.lose_power(node_id(2));
+    dead.silent.insert(node_id(2));
+    dead.change_node(2, |node| node.offline = true);
+    let cases = [
+        (with_movable(), "MIGRATE"),
+        (with_mirrored(), "MIGRATE"),
+        (stopped, "FAILOVER"),
+        (dead, "FAILOVER"),
+    ];
+    for (mut rig, how) in cases {
+        assert_eq!(run_all(&mut rig, evacuate("primary-only")), [format!("OP_INSTANCE_{how}")]);
+        assert_ne!(rig.instance().primary, node_id(2));
+    }
+}
+
+// covers: O30
+#[test]
+fn nothing_moves_if_an_instance_cannot() {
+    let text = Rig::with_running().refusal(evacuate("all")).1;
+    assert!(text.contains("web1 (its disks exist only on its node)"), "{text}");
+}
+
+// covers: S146 S147
+#[test]
+fn secondary_replicas_leave_a_node_too() {
+    let mut rig = with_mirrored();
+    run_all(
+        &mut rig,
+        op("NODE_EVACUATE", json!({ "node_name": "node3", "mode": "secondary-only" })),
+    );
+    assert_eq!((rig.instance().primary, rig.instance().secondary), (node_id(2), Some(node_id(1))));
+}
+
+// covers: O50 O56
+#[test]
+fn an_instance_leaves_its_group() {
+    let change = op("INSTANCE_CHANGE_GROUP", json!({ "instance_name": "web1" }));
+    assert_eq!(with_movable().refusal(change.clone()).1, "There are no possible target groups");
+    for op in [change, op("GROUP_EVACUATE", json!({ "group_name": "default" }))] {
+        let mut rig = with_rack(with_movable());
+        run_all(&mut rig, op);
+        assert_eq!(rig.instance().primary, node_id(3));
+    }
+}
+
+// covers: O32
+#[test]
+fn a_batch_that_does_not_fit_is_refused_as_a_whole() {
+    let (code, text) = Rig::new().refusal(batch(&["a", "b", "c", "d"], 1_500));
+    assert_eq!(code, FaultCode::InsufficientResources, "{text}");
+}

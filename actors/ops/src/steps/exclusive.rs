@@ -1,0 +1,67 @@
+//! Exclusive storage (rows D100 to D104): on such nodes, each disk on LVM has whole devices to
+//! itself. The node chooses them, and refuses if too few are empty.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Disk;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+
+use crate::wrong_input;
+
+/// These disks are to be created on each of these nodes.
+pub(crate) fn check<'a>(
+    state: &ClusterState,
+    nodes: impl IntoIterator<Item = NodeUuid>,
+    disks: impl IntoIterator<Item = &'a Disk>,
+) -> Result<(), Fault> {
+    let disks: Vec<_> = disks.into_iter().filter(|disk| disk.template().is_on_lvm()).collect();
+    for node in nodes.into_iter().filter_map(|node| state.nodes.get(&node)) {
+        let (name, is_exclusive) = (&node.name, state.has_exclusive_storage(node));
+        for disk in &disks {
+            let problem =
+                match (is_exclusive, disk.template().features().spindles, disk.location.spindles())
+                {
+                    (true, true, Some(_)) | (false, _, None) => continue,
+                    (true, true, None) => "has exclusive storage, so the disk needs spindles=N",
+                    (true, ..) => "has exclusive storage, which on LVM only allows template plain",
+                    (false, ..) => "has no exclusive storage, so the disk cannot have spindles",
+                };
+            return Err(wrong_input(format!("disk {}: node {name} {problem}", disk.index)));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::config::DiskTemplate::{Drbd, File, Plain};
+    use gantry_model::opcodes::{DiskRequest, InstanceCreate};
+
+    use crate::samples::disks::with_lvm;
+    use crate::samples::{create, create_mirrored};
+
+    // covers: D101
+    #[test]
+    fn plain_disks_have_spindles_exactly_where_the_storage_is_exclusive() {
+        let cases = [
+            (true, Plain, Some(2), None),
+            (true, File, None, None),
+            (true, Plain, None, Some("needs spindles")),
+            (true, Drbd, None, Some("only allows template plain")),
+            (false, Plain, Some(1), Some("cannot have spindles")),
+            (true, Plain, Some(0), Some("at least 1")),
+        ];
+        for (is_exclusive, disk_template, spindles, refusal) in cases {
+            let mut rig = with_lvm();
+            rig.change_cluster(|cluster| {
+                cluster.settings.ndparams.exclusive_storage = Some(is_exclusive);
+            });
+            let op = if disk_template == Drbd { create_mirrored() } else { create() };
+            let disks = vec![DiskRequest { spindles, ..op.disks[0].clone() }];
+            let op = InstanceCreate { disk_template, disks, ..op }.into();
+            let said = crate::arguments(&op).and_then(|()| rig.check(&op)).err();
+            assert_eq!(said.is_some(), refusal.is_some(), "{said:?}");
+            assert!(said.zip(refusal).is_none_or(|(said, part)| said.message.contains(part)));
+        }
+    }
+}

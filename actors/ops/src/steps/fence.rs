@@ -1,0 +1,61 @@
+//! Keeps a node that has not confirmed the end of its guest from writing to shared disks.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
+use gantry_model::config::disks::{DiskKind, Fencing};
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::calls::DiskFence;
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use crate::instance::disks::activate::steps_on;
+
+const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks have ended; \
+    on NFS that takes its lease, usually 90 s";
+
+/// For the moment before `node` takes the disks over. No steps unless all nodes reach them.
+pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for disk in instance.volumes(node).into_iter().filter(|disk| disk.template().is_everywhere()) {
+        let says = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
+            .then(|| WAITS_FOR_LEASE.to_owned());
+        let name = format!("keep other nodes from writing to disk {}", disk.index);
+        steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(says));
+    }
+    steps
+}
+
+/// The steps in which the primary node of a stopped guest releases its shared block devices. They
+/// fail while one is open, for example because an operator has mounted it.
+pub(crate) fn release_steps(instance: &Instance) -> Vec<Step> {
+    let template = instance.disk_template;
+    if template.is_everywhere() && template.rules().kind == DiskKind::BlockDevice {
+        steps_on(instance, instance.primary, false)
+    } else {
+        Vec::new()
+    }
+}
+
+/// The same for a failover to `node`. If the old node keeps a device, it is fenced where the
+/// storage can do that; otherwise only `forced` lets the failover continue.
+pub(crate) fn release_or_fence(
+    instance: &Instance,
+    node: NodeUuid,
+    forced: bool,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let can_fence = instance.disk_template.features().fencing == Fencing::Blocklist;
+    let releases = release_steps(instance).into_iter();
+    let mut all: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
+    let is_release = |record: &StepRecord| all.iter().any(|step| step.act == record.step.act);
+    if done.iter().any(|record| record.has_failed() && is_release(record)) {
+        all.extend(steps(instance, node));
+    }
+    all
+}
+
+/// Whether a migration may have left the guest running on a node that is marked offline.
+pub(crate) fn has_lost_target(state: &ClusterState, instance: &Instance) -> bool {
+    instance
+        .open_migration
+        .is_some_and(|open| state.nodes.get(&open.target).is_none_or(|node| node.offline))
+}

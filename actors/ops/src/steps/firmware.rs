@@ -1,0 +1,145 @@
+//! The disks for UEFI's variables and the TPM's state, which a new instance gets automatically.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::ACCESS;
+use gantry_model::config::{
+    Cluster, DiskMode, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Instance,
+};
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, OpCode};
+use gantry_model::params::{Firmware, HvParams};
+
+use crate::wrong_input;
+
+fn uses(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
+    matches!(hvparams, HvParams::Kvm(params) if params.uses(kind))
+}
+
+/// An instance has the disks that it needs, and no disk has such a name that is unfit for it.
+pub(crate) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
+    FirmwareDisk::ALL.into_iter().try_for_each(|kind| check_one(instance, hvparams, kind))
+}
+
+fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
+    let (name, disk_name, content) = (&instance.name, kind.name(), kind.content());
+    let Some(disk) = instance.disks.iter().find(|disk| disk.firmware() == Some(kind)) else {
+        if !uses(hvparams, kind) {
+            return Ok(());
+        }
+        return Err(wrong_input(format!(
+            "instance {name} needs a disk named {disk_name} for {content}; `gnt-instance modify` \
+             adds it with `--disk add:size={}M,name={disk_name}`",
+            FIRMWARE_DISK_SIZE.0
+        )));
+    };
+    let rule = match disk.location {
+        _ if disk.size > FIRMWARE_DISK_SIZE_MAX => {
+            format!("be larger than {FIRMWARE_DISK_SIZE_MAX}")
+        }
+        _ if disk.mode == DiskMode::Ro => "be read-only".to_owned(),
+        // Images are written to the first disk.
+        _ if disk.index == 0 => "be the first disk; `--disk 0:add` inserts another one".to_owned(),
+        _ if disk.location.is_userspace() => "have access=userspace".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(wrong_input(format!(
+        "disk {disk_name} of instance {name} is for {content}, and must not {rule}"
+    )))
+}
+
+/// A warning if an instance gets secure boot but keeps its variables: only new ones get keys.
+pub(crate) fn lacks_keys(
+    (old, before): (&Instance, &HvParams),
+    (new, after): (&Instance, &HvParams),
+) -> Option<String> {
+    let store = |it: &Instance| {
+        it.disks.iter().find(|it| it.firmware() == Some(FirmwareDisk::Variables)).map(|it| it.uuid)
+    };
+    let is = |params: &HvParams, firmware| match params {
+        HvParams::Kvm(kvm) => kvm.firmware == firmware,
+        _ => false,
+    };
+    let becomes_secure = is(before, Firmware::Uefi) && is(after, Firmware::UefiSecure);
+    (becomes_secure && store(old) == store(new)).then(|| {
+        " - WARNING: Secure boot is not enforced until disk efivars has keys. To get Microsoft's, \
+         stop the instance and use `--disk efivars:remove --disk add:size=4M,name=efivars`"
+            .to_owned()
+    })
+}
+
+/// Adds them to the creations in an opcode, before anything counts their disks.
+pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
+    let Some(cluster) = &state.cluster else { return };
+    match op {
+        // Its export may have them.
+        OpCode::InstanceCreate(op) if op.mode == CreateMode::Import => {}
+        OpCode::InstanceCreate(op) => add_to(op, cluster),
+        OpCode::InstanceMultiAlloc(op) => {
+            op.instances.iter_mut().for_each(|op| add_to(op, cluster));
+        }
+        _ => {}
+    }
+}
+
+/// What is wrong with the opcode is left to its own checks.
+pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
+    let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
+    let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
+    let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };
+    let hvparams = crate::os::hvparams(op, &own, cluster);
+    for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
+        let (size, name) = (FIRMWARE_DISK_SIZE, Some(kind.name().to_owned()));
+        if op.disks.iter().any(|disk| disk.name == name) {
+            continue;
+        }
+        let spindles = first.spindles.map(|_| 1);
+        let mut disk = DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() };
+        if op.disk_template.features().userspace_access {
+            disk.ext_params.insert(ACCESS.to_owned(), "kernelspace".to_owned());
+        }
+        op.disks.push(disk);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::params::HypervisorKind;
+    use serde_json::json;
+
+    use super::*;
+    use crate::rig::Rig;
+    use crate::samples::create;
+    use crate::samples::model::{modify, op};
+
+    #[test]
+    fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
+        let mut rig = Rig::new();
+        rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
+        let (kvm, fake) = (HypervisorKind::Kvm, HypervisorKind::Fake);
+        for (kind, tpm, expected) in [(kvm, false, 3), (kvm, true, 4), (fake, true, 2)] {
+            rig.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);
+            let mut op = InstanceCreate { hypervisor: Some(kind), ..create() }.into();
+            add_disk(&mut op, &rig.state);
+            add_disk(&mut op, &rig.state);
+            let OpCode::InstanceCreate(op) = op else { panic!("the same opcode") };
+            assert_eq!(op.disks.len(), expected, "{kind}");
+        }
+    }
+
+    #[test]
+    fn the_name_is_only_for_a_small_disk_that_is_not_the_first() {
+        let mut rig = Rig::with_instance();
+        let add = |index, size| {
+            modify(json!({ "disks": [["add", index, { "size": size, "name": "efivars" }]] }))
+        };
+        assert!(rig.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
+        assert!(rig.refusal(add(0, 4)).1.contains("first disk"));
+        rig.run(modify(json!({ "disks": [["add", -1, { "size": 4 }]] })));
+        let rename = modify(json!({ "disks": [["modify", 2, { "name": "efivars" }]] }));
+        assert!(rig.refusal(rename).1.contains("only a new disk"));
+        rig.run(modify(json!({ "disks": [["remove", 2, {}]] })));
+        rig.run(add(-1, 4));
+        let grow = json!({ "instance_name": "web1", "disk": 2, "amount": 100 });
+        assert!(rig.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
+    }
+}

@@ -1,0 +1,30 @@
+//! The plan of an opcode that only submits other jobs (row Q9). Each of them takes its own locks
+//! and checks everything again.
+
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::messages::NewJob;
+use gantry_model::opcodes::OpRequest;
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+
+use crate::log_entry;
+
+/// The jobs to submit.
+#[derive(Default, Serialize, Deserialize)]
+pub struct FollowUps {
+    pub(crate) jobs: Vec<NewJob>,
+    /// For the job's log.
+    pub(crate) lines: Vec<String>,
+}
+
+impl FollowUps {
+    pub(crate) fn add(&mut self, op: impl Into<OpRequest>) {
+        self.jobs.push(NewJob { ops: vec![op.into()] });
+    }
+
+    pub(crate) fn steps(&self) -> Vec<Step> {
+        let submit = Act::change(ConfigDelta::JobsSubmit(self.jobs.clone()));
+        let step = Step::new(format!("submit {} job(s)", self.jobs.len()), submit);
+        vec![step.says_if(log_entry(&self.lines)).settles()]
+    }
+}

@@ -1,0 +1,105 @@
+//! Disks whose growth was interrupted, usually because their node died.
+//!
+//! The next start finishes the growth, so that the guest never sees space that is not wiped. If the
+//! disk cannot grow any more, the guest starts with the old size. Replicated disks are left to
+//! `grow-disk`, which needs both nodes.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Instance, Volume};
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::calls::DiskGrow;
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+use crate::instance::create::wipe_parts;
+use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
+use crate::wrong_state;
+
+/// The unfinished growths of an instance.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Unfinished(Vec<Open>);
+
+#[derive(Serialize, Deserialize)]
+struct Open {
+    disk: Disk,
+    node: NodeUuid,
+    /// With the new size.
+    volume: Volume,
+    wipe_from: Option<MiB>,
+}
+
+impl Unfinished {
+    /// For a start on `node`.
+    pub(crate) fn of(state: &ClusterState, instance: &Instance, node: NodeUuid) -> Self {
+        let wipes = state.cluster.as_ref().is_some_and(|it| it.settings.prealloc_wipe_disks);
+        let open = |disk: &Disk| Open {
+            disk: disk.clone(),
+            node,
+            volume: grown(instance, disk, node),
+            wipe_from: unused_from(instance, disk).filter(|_| wipes),
+        };
+        let disks = instance.disks.iter().filter(|disk| !disk.template().is_mirrored());
+        Self(disks.filter(|disk| disk.growth.is_some()).map(open).collect())
+    }
+
+    /// The steps for the moment before the guest starts.
+    pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for Open { disk, node, volume, wipe_from } in &self.0 {
+            let grow = Act::call(*node, DiskGrow { disk: volume.clone() });
+            let has_failed =
+                done.iter().any(|record| record.step.act == grow && had_no_effect(record));
+            let says = format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
+            steps.push(Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(says));
+            if has_failed {
+                continue;
+            }
+            let disk = &allocated_disk(disk, done);
+            let volume = &Volume { size: disk.size, ..volume.clone() };
+            if let Some(start) = wipe_from.filter(|_| !reads_as_zeros(disk, done)) {
+                steps.extend(wipe_parts(volume, start, *node));
+            }
+            steps.push(finished(disk));
+        }
+        steps
+    }
+}
+
+fn had_no_effect(record: &StepRecord) -> bool {
+    let Some(StepResult::Failed(fault)) = &record.result else { return false };
+    fault.code != FaultCode::OutcomeUnknown
+}
+
+/// The volume of a disk with the size that it is to have.
+pub(crate) fn grown(instance: &Instance, disk: &Disk, node: NodeUuid) -> Volume {
+    Volume { size: disk.size, ..instance.volume(disk, node) }
+}
+
+/// Where the space of an unfinished growth begins, if no guest can have written to it.
+pub(crate) fn unused_from(instance: &Instance, disk: &Disk) -> Option<MiB> {
+    disk.growth
+        .filter(|growth| growth.epoch == instance.last_epoch())
+        .map(|growth| growth.unused_from)
+}
+
+/// The step that records the end of a growth.
+pub(crate) fn finished(disk: &Disk) -> Step {
+    let change = InstanceChange::DiskSize { disk: disk.uuid, size: disk.size, growth: None };
+    let delta = ConfigDelta::InstanceChange { instance: disk.instance, expected: None, change };
+    Step::new(format!("record that disk {} has grown", disk.index), Act::change(delta))
+}
+
+/// For operations that would use the new space without a start.
+pub(crate) fn check_finished(instance: &Instance) -> Result<(), Fault> {
+    let Some(disk) = instance.disks.iter().find(|disk| disk.growth.is_some()) else {
+        return Ok(());
+    };
+    let (name, index, size) = (&instance.name, disk.index, disk.size.0);
+    Err(wrong_state(format!(
+        "disk {index} of instance {name} did not finish growing; first run `gnt-instance grow-disk \
+         --absolute {name} {index} {size}m`"
+    )))
+}

@@ -1,0 +1,79 @@
+//! Whether a node can start a guest. It does not choose the node.
+
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{GuestSpec, Node};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::params::HvParams;
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::units::MiB;
+
+use crate::need;
+use crate::steps::{disk_damage, firmware};
+
+/// The node has all the memory of the guest; returns what is left then.
+pub(crate) fn has_memory(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    spec: &GuestSpec,
+) -> Result<MiB, Fault> {
+    Ok(MiB(free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
+}
+
+/// What the node has for the guest, if that is at least `least`.
+fn free_memory(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    spec: &GuestSpec,
+    least: MiB,
+) -> Result<MiB, Fault> {
+    let info = need(facts, node, &Question::node())?;
+    let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
+    // The directory may also be a tmpfs, so either kind of memory will do.
+    let free = match &spec.hvparams {
+        HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
+        _ => free,
+    };
+    if free >= least {
+        return Ok(free);
+    }
+    let text = format!(
+        "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \
+         for other instances does not count as free",
+        node.name, spec.name, least
+    );
+    Err(Fault::new(FaultCode::InsufficientResources, text))
+}
+
+/// The node can run the guest with at least `least` memory. Returns the guest's balloon: the free
+/// memory, if that is less than the guest could use (row S58).
+pub(crate) fn can_run(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    spec: &GuestSpec,
+    least: MiB,
+) -> Result<Option<MiB>, Fault> {
+    if let Some(instance) = state.instances.get(&spec.instance) {
+        disk_damage::check_intact(instance)?;
+    }
+    fits_on_node(state, facts, node, spec, least)
+}
+
+/// Like [`can_run`], but whatever is on its disks.
+pub(crate) fn fits_on_node(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    spec: &GuestSpec,
+    least: MiB,
+) -> Result<Option<MiB>, Fault> {
+    if let Some(instance) = state.instances.get(&spec.instance) {
+        firmware::check(instance, &spec.hvparams)?;
+    }
+    let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;
+    need(facts, node, &Question::can_run(spec.clone()))?;
+    Ok(Some(free).filter(|free| *free < spec.memory))
+}

@@ -1,0 +1,137 @@
+//! The image that a creation or a reinstall copies onto disk 0: a file on the node (`os-image`), or
+//! one of the cluster's (`image:NAME`).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::images::{Image, ImageChange, image_of, is_download};
+use gantry_model::config::{Instance, Node, Volume};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::Fault;
+use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
+use gantry_model::rpc::facts::{Facts, Question};
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+
+use crate::instance::OS_IMAGE;
+use crate::steps::guest;
+use crate::{image, need, some_names, wrong_input, wrong_state};
+
+/// Most nodes that are asked for a copy. Each that is down costs five seconds.
+const SOURCES_MAX: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Imaging {
+    File(String),
+    /// With the steps that bring it to the node.
+    Stored(ImageUuid, Vec<Step>),
+}
+
+impl Imaging {
+    /// `instance` has the OS and the parameters that it is installed with.
+    pub(crate) fn of(
+        (state, facts): (&ClusterState, &Facts),
+        (instance, node): (&Instance, &Node),
+        secret: &SecretParams,
+    ) -> Result<Option<Self>, Fault> {
+        let disk_size = instance.disks.first().map(|disk| disk.size).unwrap_or_default();
+        let (name, size, imaging) = match (image_of(&instance.os), instance.osparams.get(OS_IMAGE))
+        {
+            (None, None) => return Ok(None),
+            // Only the download tells whether it fits.
+            (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
+            (None, Some(path)) => (
+                path.as_str(),
+                *need(facts, node, &Question::image(path))?,
+                Self::File(path.clone()),
+            ),
+            (Some(name), _) => {
+                secret.names().try_for_each(|name| Err(image::not_hidden(name)))?;
+                let image = image::find(guest::cluster(state)?, name)?;
+                (
+                    name,
+                    image.content.size,
+                    Self::Stored(image.uuid, fetch(state, image, instance, node)?),
+                )
+            }
+        };
+        if size > disk_size {
+            return Err(wrong_input(format!(
+                "image {name} needs a disk of {size}; disk 0 has {disk_size}"
+            )));
+        }
+        Ok(Some(imaging))
+    }
+
+    /// What has to be done before it is written.
+    pub(crate) fn preparations(&self) -> Vec<Step> {
+        match self {
+            Self::File(_) => Vec::new(),
+            Self::Stored(_, steps) => steps.clone(),
+        }
+    }
+
+    /// Downloads an image of which the cluster keeps no copy, so that a failure of that comes
+    /// before the disk is touched.
+    pub(crate) fn prefetch(&self, node: NodeUuid, disk: &Volume) -> Option<Step> {
+        let Self::File(url) = self else { return None };
+        let action = ImageAction::Prefetch {
+            url: url.clone(),
+            instance: disk.instance,
+            size_max: disk.size,
+        };
+        let call = NodeImage { image: ImageUuid(disk.uuid.0), action };
+        is_download(url).then(|| Step::new("download the image", Act::call(node, call)))
+    }
+
+    pub(crate) fn write(&self, node: NodeUuid, disk: Volume) -> Step {
+        let act = match self {
+            Self::File(path) => Act::call(node, DiskWriteImage { disk, image: path.clone() }),
+            Self::Stored(image, _) => {
+                let action = ImageAction::Write { disk: Box::new(disk) };
+                Act::call(node, NodeImage { image: *image, action })
+            }
+        };
+        Step::new("copy an image onto disk 0", act)
+    }
+}
+
+/// Also on a node that should have a copy: it may have lost it. The copy stays if the job fails.
+fn fetch(
+    state: &ClusterState,
+    image: &Image,
+    instance: &Instance,
+    node: &Node,
+) -> Result<Vec<Step>, Fault> {
+    let (name, is_there) = (&image.name, image.nodes.contains(&node.uuid));
+    let others =
+        image.nodes.iter().filter(|it| **it != node.uuid).filter_map(|it| state.nodes.get(it));
+    let (offline, mut online): (Vec<_>, Vec<_>) = others.partition(|it| it.offline);
+    if online.is_empty() && !is_there {
+        return Err(wrong_state(match some_names(offline.iter().map(|it| it.name.as_str())) {
+            Some(names) => format!("all nodes that have image {name} are offline: {names}"),
+            None => format!("no node has image {name} any more; remove it and add it again"),
+        }));
+    }
+    online.sort_by_key(|it| it.group != node.group);
+    let from = online.iter().take(SOURCES_MAX).map(|it| (it.uuid, it.address.clone())).collect();
+    let action =
+        ImageAction::Fetch { content: image.content.clone(), from, instance: instance.uuid };
+    let is_locked_out = image::cloud_init(guest::cluster(state)?, instance)?
+        .is_some_and(|it| it.ssh_keys.is_empty() && it.user_data.is_empty());
+    let lines = [
+        is_locked_out.then(|| {
+            " - WARNING: Without --ssh-key or --user-data, nobody can log in to a cloud image"
+                .into()
+        }),
+        (!is_there).then(|| format!("* copying image {name} to node {}...", node.name)),
+    ];
+    let get = Act::call(node.uuid, NodeImage { image: image.uuid, action });
+    let says = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
+    let mut steps = vec![Step::new(format!("get image {name}"), get).says_if(says)];
+    if !is_there {
+        let copied = ConfigDelta::Image(ImageChange::Copied { image: image.uuid, node: node.uuid });
+        steps.push(Step::new(format!("record the copy of image {name}"), Act::change(copied)));
+    }
+    Ok(steps)
+}

@@ -1,0 +1,121 @@
+//! Ports, minors and secrets for new replicated disks (rows D53 to D55), and the room that disks
+//! take on each of their nodes.
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{
+    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
+};
+use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::MiB;
+
+use super::guest;
+use crate::need;
+
+/// The free ports of Ganeti's range. Where the search begins follows from the facts, so that jobs
+/// that decide at the same time rarely choose the same one.
+pub(crate) fn free_ports<'a>(
+    state: &'a ClusterState,
+    facts: &Facts,
+) -> impl Iterator<Item = u16> + use<'a> {
+    let n_ports = PORT_LAST - PORT_FIRST + 1;
+    let bytes = guest::derived(facts, "network port", 0).into_bytes();
+    let begin = u16::from_be_bytes([bytes[0], bytes[1]]) % n_ports;
+    let all = (0..n_ports).map(move |step| PORT_FIRST + (begin + step) % n_ports);
+    all.filter(|port| !state.network_ports.contains_key(port))
+}
+
+/// Gives each link that has no port a port and a new secret, and all links their addresses. A link
+/// that had a port before keeps its minor.
+pub(crate) fn wire(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &mut Instance,
+) -> Result<(), Fault> {
+    let display = instance.network_port;
+    let spare =
+        (PORT_LAST + 1..=PORT_SPARE_LAST).filter(|it| !state.network_ports.contains_key(it));
+    let mut free = free_ports(state, facts).chain(spare).filter(|port| Some(*port) != display);
+    for disk in &mut instance.disks {
+        let Some(link) = disk.location.link_mut().filter(|link| link.port == 0) else { continue };
+        link.port = free.next().ok_or_else(|| {
+            let text = format!("all ports from {PORT_FIRST} to {PORT_SPARE_LAST} are taken");
+            Fault::new(FaultCode::InsufficientResources, text)
+        })?;
+        if link.salt.0.is_empty() {
+            link.minor = link.port - PORT_FIRST;
+        }
+        link.salt = SharedSecret(guest::derived(facts, "secret", disk.index).simple().to_string());
+    }
+    state.relink(instance);
+    Ok(())
+}
+
+/// Sets aside the ports of these disks of `instance` that `old` does not have. The nodes use them
+/// long before the configuration names the disks.
+pub(crate) fn reserve<'a>(
+    instance: &Instance,
+    disks: impl Iterator<Item = &'a Disk>,
+    old: Option<&Instance>,
+) -> Option<Step> {
+    let is_new = |port: &u16| old.is_none_or(|old| old.ports().all(|own| own != *port));
+    let ports: Vec<u16> = disks.flat_map(|disk| disk.location.ports()).filter(is_new).collect();
+    ports.first()?;
+    let reserve = ConfigDelta::PortsReserve { instance: instance.uuid, ports: ports.clone() };
+    let release = ConfigDelta::PortsRelease { instance: instance.uuid, ports };
+    Some(Step::new("reserve ports", Act::change(reserve)).undone_by(Act::change(release)))
+}
+
+/// The refusal of disks that do not fit into a pool of a node.
+pub(crate) fn no_room(
+    (template, pool): (DiskTemplate, &str),
+    node: &NodeName,
+    needed: MiB,
+    free: MiB,
+) -> Fault {
+    let mut text =
+        format!("not enough space in {pool} on node {node}: needed {needed}, free {free}");
+    if let Some(explain) = template.features().explain_full_pool {
+        text = format!("{text} {}", explain(pool));
+    }
+    Fault::new(FaultCode::InsufficientResources, text)
+}
+
+/// What disks take from the pools of one node.
+pub(crate) struct Space(BTreeMap<(DiskTemplate, String), MiB>);
+
+impl Space {
+    pub(crate) fn of<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
+        let mut space = BTreeMap::new();
+        for disk in disks.into_iter().filter(|it| it.template().rules().kind != DiskKind::Record) {
+            let volumes = disk.location.logical_volumes();
+            let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_for(disk.size)));
+            for (pool, size) in [(disk.location.pool(), disk.size)].into_iter().chain(metadata) {
+                space.entry((disk.template(), pool.to_owned())).or_insert(MiB(0)).0 += size.0;
+            }
+        }
+        Self(space)
+    }
+
+    pub(crate) fn queries(&self, node: NodeUuid) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
+        let pools = self.0.keys();
+        pools.map(move |(template, pool)| (node, Question::storage_room(*template, pool).into()))
+    }
+
+    pub(crate) fn check(&self, facts: &Facts, node: &Node) -> Result<(), Fault> {
+        for ((template, pool), needed) in &self.0 {
+            let free = need(facts, node, &Question::storage_room(*template, pool))?;
+            if free < needed {
+                return Err(no_room((*template, pool), &node.name, *needed, *free));
+            }
+        }
+        Ok(())
+    }
+}

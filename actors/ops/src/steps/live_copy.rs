@@ -1,0 +1,74 @@
+//! The steps that copy the disks of a running guest, for a conversion or a move.
+
+use gantry_model::config::Instance;
+use gantry_model::rpc::calls::{CopyStage, InstanceCopyDisks, Receiver};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+
+/// An instance with the disks that its guest uses, and with their copies.
+#[derive(Clone, Copy)]
+pub(crate) struct Copies<'a> {
+    pub(crate) old: &'a Instance,
+    pub(crate) new: &'a Instance,
+}
+
+/// How long the step after this many reports waits for long work. Each takes a line in the job's
+/// log and one of [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so later ones are longer: together
+/// they last for more than two days.
+pub(crate) fn report_after(n_reports: usize) -> Millis {
+    match n_reports {
+        0..60 => Millis(10_000),
+        60..180 => Millis(60_000),
+        _ => Millis(300_000),
+    }
+}
+
+impl Copies<'_> {
+    pub(crate) fn call(self, stage: CopyStage) -> Act {
+        let Self { old, new } = self;
+        let node = if stage == CopyStage::Arrive { new.primary } else { old.primary };
+        let disks = old.disks.iter().map(|disk| disk.uuid).zip(new.volumes(new.primary)).collect();
+        Act::call(
+            node,
+            InstanceCopyDisks { instance: old.uuid, hypervisor: old.hypervisor(), disks, stage },
+        )
+    }
+
+    /// The steps until the copies are current and verified.
+    pub(crate) fn run(self, to: Option<&Receiver>, done: &[StepRecord]) -> Vec<Step> {
+        let copy = |n_reports| {
+            let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
+            Step::new("copy the disks of the running guest", self.call(stage))
+        };
+        let first = copy(0).says("* copying the disks while the guest runs");
+        let mut steps = vec![first.undone_by(self.call(CopyStage::Abandon))];
+        for _ in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
+            steps.push(copy(steps.len()));
+        }
+
+        let verify = |n_reports, offset| {
+            let stage = CopyStage::Verify {
+                to: to.cloned(),
+                originals: self.old.volumes(self.old.primary),
+                offset,
+                report_after: report_after(n_reports),
+            };
+            Step::new("verify the copies of the disks", self.call(stage))
+        };
+        steps.push(verify(steps.len(), 0).says("* comparing the copies with the originals"));
+        for offset in reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
+            steps.push(verify(steps.len(), offset));
+        }
+        steps
+    }
+}
+
+/// The answers of the unfinished calls of one stage.
+fn reports(done: &[StepRecord], is_stage: fn(&CopyStage) -> bool) -> impl Iterator<Item = u64> {
+    done.iter()
+        .filter(move |record| {
+            record.call::<InstanceCopyDisks>().is_some_and(|call| is_stage(&call.stage))
+        })
+        .filter_map(StepRecord::answer::<InstanceCopyDisks>)
+        .copied()
+}

@@ -1,0 +1,264 @@
+//! Steps on the replicas of mirrored disks, which several units share.
+//!
+//! Of disks that are not mirrored there are none, so that a unit need not ask.
+
+use gantry_model::config::replicas::{Handover, ReplicaUpdate};
+use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::rpc::calls::{
+    DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, NodeReportReplicas, ReplicaChange,
+};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+/// Whether a node may get replicas of disks, or an instance from another node. In Ganeti's words.
+pub(crate) fn check_usable(node: &Node) -> Result<(), Fault> {
+    let name = &node.name;
+    let text = if node.offline {
+        format!("Can't use offline node: {name}")
+    } else if node.drained {
+        format!("Can't use drained node {name}")
+    } else if !node.vm_capable {
+        format!("Can't use non-vm_capable node {name}")
+    } else {
+        return Ok(());
+    };
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// The replicas of an instance's disks on one node.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Replicas {
+    node: NodeUuid,
+    volumes: Vec<Volume>,
+}
+
+impl Replicas {
+    pub(crate) fn of(instance: &Instance, node: NodeUuid) -> Self {
+        Self::among(instance.volumes(node), node)
+    }
+
+    /// Leaves out the volumes that are not replicated.
+    pub(crate) fn among(mut volumes: Vec<Volume>, node: NodeUuid) -> Self {
+        volumes.retain(|volume| volume.replica.is_some());
+        Self { node, volumes }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.iter()
+    }
+
+    /// Asks for the state of each.
+    pub(crate) fn queries(&self) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
+        self.iter().map(|disk| (self.node, Question::mirror(disk.clone()).into()))
+    }
+
+    /// Keeps those that have no role, as after a boot of their node.
+    pub(crate) fn inactive(mut self, facts: &Facts) -> Self {
+        self.volumes.retain(|disk| {
+            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
+            state.is_some_and(|state| state.role.is_none())
+        });
+        self
+    }
+
+    /// Splits them into those with these numbers and the others.
+    pub(crate) fn split(self, indexes: &[u32]) -> [Self; 2] {
+        let (some, others) = self.volumes.into_iter().partition(|it| indexes.contains(&it.index));
+        [some, others].map(|volumes| Self { node: self.node, volumes })
+    }
+
+    pub(crate) fn indexes(&self) -> Vec<u32> {
+        self.iter().map(|disk| disk.index).collect()
+    }
+
+    /// Whether they may replace replicas that are lost. One that is not running would call itself
+    /// current as soon as it starts, however long it was away.
+    pub(crate) fn check_can_succeed(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
+        let Some(index) = self.inactive(facts).indexes().first().copied() else { return Ok(()) };
+        let text = format!(
+            "disk {index} is lost on the primary node, and its replica is not running, so it may \
+             have missed writes; `gnt-instance failover --ignore-consistency {}` uses it anyway, \
+             and `replace-disks --auto` then repairs the other side",
+            instance.name
+        );
+        Err(Fault::new(FaultCode::WrongState, text))
+    }
+
+    /// Makes them follow their peers. After a boot of their node nothing else does.
+    pub(crate) fn follow(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("make the replica of disk {} secondary", disk.index);
+            Step::new(name, set_role(self.node, disk, MirrorRole::Secondary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Ends the shared mode of a migration.
+    pub(crate) fn use_alone(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("use disk {} on one node only", disk.index);
+            Step::new(name, set_role(self.node, disk, MirrorRole::Primary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    pub(crate) fn await_sync(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("wait until disk {} is in sync", disk.index);
+            let wait = DiskAwaitSync { disk: disk.clone(), report_after: None };
+            Step::new(name, Act::call(self.node, wait))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Waits for a full copy, which can take hours: with progress in the job's log, and only with
+    /// the lock of the instance. Each report is one of
+    /// [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so they become rarer and last for days.
+    pub(crate) fn await_copy(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for disk in self.iter() {
+            let is_report = |record: &&StepRecord| {
+                let is_its = record.call::<DiskAwaitSync>().is_some_and(|it| it.disk == *disk);
+                is_its && record.answer::<DiskAwaitSync>().is_some()
+            };
+            for _ in 0..=done.iter().filter(is_report).count() {
+                let report_after = Some(match steps.len() {
+                    0..6 => Millis(10_000),
+                    6..60 => Millis(60_000),
+                    _ => Millis(900_000),
+                });
+                let wait = Act::call(self.node, DiskAwaitSync { disk: disk.clone(), report_after });
+                steps.push(Step::new(format!("wait until disk {} is in sync", disk.index), wait));
+            }
+        }
+        if let Some(first) = steps.first_mut() {
+            let name = &instance.name;
+            first.says = Some(format!(" - INFO: Waiting for instance {name} to sync disks"));
+            first.keeps = Some(vec![
+                (LockName::bgl(), LockMode::Shared),
+                (LockName::instance(name), LockMode::Exclusive),
+            ]);
+        }
+        steps
+    }
+
+    /// Makes the same change of each.
+    pub(crate) fn change(&self, change: &ReplicaChange) -> Vec<Step> {
+        let verb = match change {
+            ReplicaChange::Connect => "connect",
+            ReplicaChange::Verify => "check",
+            ReplicaChange::Confirm => "confirm the connection of",
+            ReplicaChange::Outdate => "mark as outdated",
+            ReplicaChange::Renew { .. } => "give new storage to",
+            ReplicaChange::Discard => "discard the changes of",
+            ReplicaChange::DetachStorage => "detach the storage of",
+            ReplicaChange::DropOld => "remove the old storage of",
+            ReplicaChange::Adopt { .. } => "turn the volume into",
+            ReplicaChange::Release => "end",
+        };
+        let step = |disk: &Volume| {
+            let call =
+                |change| Act::call(self.node, DiskChangeReplica { disk: disk.clone(), change });
+            let side = if disk.replica == Some(Replica::Primary) { "primary" } else { "secondary" };
+            let adopts = matches!(change, ReplicaChange::Adopt { .. });
+            let name = format!("{verb} the {side} replica of disk {}", disk.index);
+            Step::new(name, call(change.clone()))
+                .undone_by(adopts.then(|| call(ReplicaChange::Release)))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Keeps those whose storage has failed, as their node says.
+    pub(crate) fn failed(mut self, facts: &Facts) -> Self {
+        self.volumes.retain(|disk| {
+            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
+            state.is_some_and(|state| state.trouble == Some(ReplicaTrouble::StorageFailed))
+        });
+        self
+    }
+
+    /// Keeps those whose peers are in use and write without them, as the node of these says.
+    pub(crate) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
+        let writes_alone = |peer: &Volume| {
+            let state = facts.answer(peers.node, &Question::mirror(peer.clone()));
+            let in_use = state.filter(|it| it.in_sync && it.role == Some(MirrorRole::Primary));
+            in_use.is_some_and(|state| state.trouble.is_some())
+        };
+        self.volumes.retain(|own| peers.iter().any(|it| it.uuid == own.uuid && writes_alone(it)));
+        self
+    }
+
+    /// The same change of the log's record for each.
+    pub(crate) fn record(&self, update: &ReplicaUpdate) -> Vec<ConfigDelta> {
+        self.iter()
+            .map(|disk| ConfigDelta::Replicas { disk: disk.uuid, update: update.clone() })
+            .collect()
+    }
+
+    /// Gives them the right to write without their peers. The log refuses stale ones.
+    pub(crate) fn take_over(&self, handover: Handover) -> Vec<ConfigDelta> {
+        self.record(&ReplicaUpdate::HandOver { node: self.node, handover })
+    }
+
+    /// The same as a step.
+    pub(crate) fn take_over_step(&self, handover: Handover) -> Option<Step> {
+        let step =
+            Step::new("record which replicas are written", Act::Config(self.take_over(handover)));
+        (!self.volumes.is_empty()).then_some(step)
+    }
+
+    /// Makes them primary even if they are outdated. The node refuses an incomplete one.
+    pub(crate) fn force(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
+            Step::new(
+                format!("use disk {} even if outdated", disk.index),
+                Act::call(self.node, call),
+            )
+            .undone_by(set_role(self.node, disk, MirrorRole::Secondary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// After a copy from them: only their node can tell the log that the peers have caught up.
+    pub(crate) fn report(&self) -> Option<Step> {
+        (!self.volumes.is_empty()).then(|| report_step(self.node))
+    }
+
+    /// Makes them primary for the time of `writes`.
+    pub(crate) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
+        if writes.is_empty() {
+            return writes;
+        }
+        let close = |disk| set_role(self.node, disk, MirrorRole::Secondary);
+        let opens = self.iter().map(|disk| {
+            let open = set_role(self.node, disk, MirrorRole::Primary);
+            Step::new(format!("open disk {}", disk.index), open).undone_by(close(disk))
+        });
+        let closes =
+            self.iter().map(|disk| Step::new(format!("close disk {}", disk.index), close(disk)));
+        opens.chain(writes).chain(closes).collect()
+    }
+}
+
+/// Removes a volume that the configuration no longer names. If that fails, the warning has its id,
+/// which is part of its name in every storage.
+pub(crate) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
+    let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
+    Step::new(name, Act::call(node, DiskRemove { disk })).may_fail()
+}
+
+pub(crate) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {
+    Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
+}
+
+/// If this fails, the node's next regular report has the same effect.
+pub(crate) fn report_step(node: NodeUuid) -> Step {
+    Step::new("record the state of the replicas", Act::call(node, NodeReportReplicas {})).may_fail()
+}

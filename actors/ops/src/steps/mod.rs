@@ -1,0 +1,20 @@
+//! Checks and steps that several logical units share.
+
+pub(crate) mod cpu;
+pub(crate) mod disk_damage;
+pub(crate) mod disk_sizes;
+pub(crate) mod evacuation;
+pub(crate) mod exclusive;
+pub(crate) mod fence;
+pub(crate) mod firmware;
+pub(crate) mod follow_ups;
+pub(crate) mod growth;
+pub(crate) mod guest;
+pub(crate) mod imaging;
+pub(crate) mod links;
+pub(crate) mod live_copy;
+pub(crate) mod mirror;
+pub(crate) mod parameters;
+pub(crate) mod relocation;
+pub(crate) mod replica_checks;
+pub(crate) mod target_node;

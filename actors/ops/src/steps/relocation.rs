@@ -1,0 +1,527 @@
+//! Where an instance can go, and how it goes there without running on the way (D88, I19): what a
+//! failover does, and a migration of an instance that does not run.
+//!
+//! The old node must have stopped the guest, or be marked offline: then somebody has said that its
+//! machine is dead. One that is only silent may still run it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::disks::Fencing;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{AdminState, DiskTemplate, GuestSpec, Instance, Node};
+use gantry_model::deltas::InstanceChange;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::rpc::calls::{InstanceStop, ReplicaChange};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+use serde::{Deserialize, Serialize};
+
+use super::growth::Unfinished;
+use super::{fence, target_node};
+use crate::allocator::locks_of_chosen;
+use crate::instance::checks::policy::check_new_group;
+use crate::steps::mirror::Replicas;
+use crate::steps::replica_checks::{Consent, check_usable_alone};
+use crate::steps::{guest, mirror};
+use crate::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, first_stage, last_stage,
+};
+
+/// What is done, in Ganeti's sentences.
+#[derive(Clone, Copy)]
+pub(crate) struct Words {
+    /// `does not allow …`
+    pub(crate) what: &'static str,
+    /// `cannot be … to arbitrary nodes`
+    pub(crate) done: &'static str,
+}
+
+/// An opcode that gives an instance to another node.
+pub(crate) trait Moves: LogicalUnit + Clone {
+    /// What it does.
+    const WORDS: Words;
+
+    fn name(&self) -> &InstanceName;
+    /// The node that is asked for.
+    fn target_node(&self) -> Option<&NodeName>;
+    /// Who chooses it if it is not named.
+    fn iallocator(&self) -> Option<&String>;
+    /// The same to this node.
+    fn to(&self, node: NodeName) -> Self;
+}
+
+/// The instance of an opcode, and the node that takes it over.
+pub(crate) fn find<'a, M: Moves>(
+    op: &M,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, &'a Arc<Node>), Fault> {
+    let instance = guest::find(state, op.name())?;
+    let template = instance.disk_template;
+    if template.is_mirrored() && op.iallocator().is_some() {
+        return Err(nothing_to_choose(template, M::WORDS));
+    }
+    Ok((instance, target(state, instance, op.target_node(), M::WORDS)?))
+}
+
+fn nothing_to_choose(template: DiskTemplate, words: Words) -> Fault {
+    let text = format!(
+        "Instances with disk types {template} cannot be {} to arbitrary nodes (neither an \
+         iallocator nor a target node can be passed)",
+        words.done
+    );
+    Fault::new(FaultCode::WrongInput, text)
+}
+
+/// The node that takes an instance over: the one with the secondary replicas of its disks, or,
+/// where every node sees the same disks, the one that was asked for.
+fn target<'a>(
+    state: &'a ClusterState,
+    instance: &Instance,
+    asked: Option<&NodeName>,
+    words: Words,
+) -> Result<&'a Arc<Node>, Fault> {
+    let refuse = |code, text: String| Err(Fault::new(code, text));
+    let template = instance.disk_template;
+    let find = |name| state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()));
+    let asked = asked.map(find).transpose()?;
+    if template.is_mirrored() {
+        let other = instance.secondary.and_then(|node| state.nodes.get(&node));
+        let Some(other) = other else {
+            let text = format!("No secondary node but using {template} disk types");
+            return refuse(FaultCode::InternalError, text);
+        };
+        if asked.is_some_and(|asked| asked.uuid != other.uuid) {
+            return Err(nothing_to_choose(template, words));
+        }
+        return Ok(other);
+    }
+    if !template.is_everywhere() {
+        let text = format!("Instance's disk layout '{template}' does not allow {}", words.what);
+        return refuse(FaultCode::WrongState, text);
+    }
+    match asked {
+        None => refuse(FaultCode::WrongInput, "no node given: name the new one with -n".into()),
+        Some(node) if node.uuid == instance.primary => {
+            let text =
+                format!("Cannot migrate instance {} to its primary ({})", instance.name, node.name);
+            refuse(FaultCode::WrongState, text)
+        }
+        Some(node) => Ok(node),
+    }
+}
+
+/// The instance, then all nodes that have something of it or will, or might.
+pub(crate) fn locks(op: &impl Moves, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+    guest::find(state, op.name())?;
+    if stage == 0 {
+        return Ok(first_stage([(LockName::instance(op.name()), LockMode::Exclusive)]));
+    }
+    if target_node::open(op, state).is_some() {
+        return Ok(allocator::all_nodes(state));
+    }
+    let (instance, target) = find(op, state)?;
+    let nodes: BTreeSet<NodeUuid> = instance.nodes().chain([target.uuid]).collect();
+    Ok(last_stage(guest::node_locks(nodes.into_iter())))
+}
+
+/// The hook of an opcode that moves an instance: on the master and on all its nodes, old and new.
+/// While the new one is not chosen it may be any.
+pub(crate) fn hook(hook: &'static str, op: &impl Moves, state: &ClusterState) -> Option<Hook> {
+    let (instance, targets) = match target_node::open(op, state) {
+        Some(instance) => (instance, target_node::targets(state, instance)),
+        None => find(op, state).ok().map(|(instance, target)| (instance, vec![target.uuid]))?,
+    };
+    let nodes = state.master.into_iter().chain(instance.nodes()).chain(targets);
+    Some(Hook::on(hook, HookObject::Instance, nodes.collect()))
+}
+
+/// What its scripts are told: from where to where, before and after in the same words.
+pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
+    let (env, before) = (states.instance(op.name()), states.before);
+    let Some(instance) = before.instance_by_name(op.name()) else { return env };
+    let target = find(op, before).map(|(_, node)| node.name.to_string());
+    let source = before.name_of_node(instance.primary);
+    let secondaries = instance.secondary.map(|node| (before.name_of_node(node), source.clone()));
+    let (old_secondary, new_secondary) = secondaries.unwrap_or_default();
+    env.set("OLD_PRIMARY", source)
+        .set("NEW_PRIMARY", target.unwrap_or_default())
+        .set("OLD_SECONDARY", old_secondary)
+        .set("NEW_SECONDARY", new_secondary)
+}
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Failover {
+    /// The instance as it was.
+    instance: Instance,
+    source: Node,
+    /// Whether that node can stop the guest. If not, somebody has said that it is down.
+    source_answers: bool,
+    target: Node,
+    /// The guest under its new epoch.
+    spec: GuestSpec,
+    /// Whether the disks in `lost` are used although they may lack something.
+    forced: bool,
+    /// What is left on the new node of an old run.
+    left: Option<RunEpoch>,
+    /// The steps that end what migrations have left on any node.
+    leftovers: Vec<Step>,
+    /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
+    /// they give the new one nothing.
+    asleep: Option<Replicas>,
+    /// The same on the new node.
+    inactive: Replicas,
+    /// The steps that keep nodes which cannot be asked from writing to shared disks.
+    fences: Vec<Step>,
+    /// The disks whose replica on the old node cannot be compared with the other one.
+    lost: Vec<u32>,
+    growths: Unfinished,
+    /// Lines for the job's log, said first.
+    pub(crate) notes: Vec<String>,
+    /// Whether its new node was chosen among all.
+    chosen: bool,
+}
+
+impl Failover {
+    /// The same to a node that was chosen among all, which is said first.
+    pub(crate) fn chosen(mut self, says: String) -> Self {
+        self.notes.insert(0, says);
+        self.chosen = true;
+        self
+    }
+
+    pub(crate) fn target(&self) -> &NodeName {
+        &self.target.name
+    }
+}
+
+/// What may be ignored.
+#[derive(Clone, Copy)]
+pub(crate) struct Ignored {
+    /// That disks lack something on the new node, or may.
+    pub(crate) consistency: Consent,
+    /// That the policy does not allow the instance.
+    pub(crate) policy: bool,
+}
+
+/// What is asked of both nodes. Also one that is marked offline may be alive, and run the guest.
+pub(crate) fn facts(
+    state: &ClusterState,
+    instance: &Instance,
+    target: &Node,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    mirror::check_usable(target)?;
+    let source = guest::primary_even_if_offline(state, instance)?;
+    let mut queries = vec![(target.uuid, guest::guest_query(instance))];
+    if instance.admin_state == AdminState::Up {
+        let spec = guest::spec_on(state, instance, target)?;
+        queries.push((target.uuid, FactQuery::Node));
+        queries.push((target.uuid, Question::can_run(spec).into()));
+    }
+    queries.extend(Replicas::of(instance, target.uuid).queries());
+    queries.push((source.uuid, guest::guest_query(instance)));
+    queries.extend(Replicas::of(instance, source.uuid).queries());
+    queries.extend(guest::elsewhere_queries(state, instance).filter(|(n, _)| *n != target.uuid));
+    Ok(queries)
+}
+
+/// Decides.
+pub(crate) fn check(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    target: &Node,
+    ignored: Ignored,
+) -> Result<Failover, Fault> {
+    let source = guest::primary_even_if_offline(state, instance)?;
+    mirror::check_usable(target)?;
+    guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
+    let mut notes = Vec::new();
+    notes.extend(check_new_group(state, (source, target), instance, ignored.policy)?);
+    let mut spec = guest::spec_on(state, instance, target)?;
+    if instance.admin_state == AdminState::Up {
+        spec.balloon = guest::can_run(state, facts, target, &spec, memory::least(state, instance))?;
+    } else {
+        notes.push(NO_MEMORY.to_owned());
+    }
+    let source_answers = source_answers(facts, instance, source)?;
+    let here = Replicas::of(instance, source.uuid);
+    let asleep = source_answers.then(|| here.clone().inactive(facts));
+    let consent = ignored.consistency;
+    let forced = consent == Consent::Forced;
+    let lost = match &asleep {
+        None => here.indexes(),
+        // The other replica will never catch up with storage that has failed.
+        Some(_) if forced => here.failed(facts).indexes(),
+        Some(asleep) => lost_while_inactive(facts, instance, asleep, target)?,
+    };
+    for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
+        let warning = check_usable_alone(state, facts, instance, disk, target, consent)?;
+        notes.extend(warning);
+    }
+    notes.extend(force_warning(facts, instance, target).filter(|_| forced));
+    let left = left_over(facts, instance, target)?;
+    let inactive = Replicas::of(instance, target.uuid).inactive(facts);
+    let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
+    // A lock that never ends can be overridden. Scripts often force, and still get the blocklist.
+    let skips_lease = forced && instance.disk_template.features().fencing == Fencing::LockLease;
+    let fences = if is_unconfirmed && !skips_lease {
+        fence::steps(instance, target.uuid)
+    } else {
+        Vec::new()
+    };
+    let leftovers = guest::stop_leftovers(state, facts, instance);
+    let growths = Unfinished::of(state, instance, target.uuid);
+    let (source, target) = (source.as_ref().clone(), target.clone());
+    let (instance, chosen) = (instance.clone(), false);
+    Ok(Failover {
+        instance,
+        source,
+        source_answers,
+        target,
+        spec,
+        forced,
+        left,
+        leftovers,
+        asleep,
+        inactive,
+        fences,
+        lost,
+        growths,
+        notes,
+        chosen,
+    })
+}
+
+/// In Ganeti's words, with the prefix that its lines of this kind have.
+const NO_MEMORY: &str = " - INFO: Not checking memory on the secondary node as instance will not \
+                         be started";
+
+/// The disks whose inactive primary replica has lost its storage, if the target can replace them.
+fn lost_while_inactive(
+    facts: &Facts,
+    instance: &Instance,
+    inactive: &Replicas,
+    target: &Node,
+) -> Result<Vec<u32>, Fault> {
+    let lost = inactive.clone().failed(facts).indexes();
+    let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
+    heirs.check_can_succeed(facts, instance)?;
+    Ok(lost)
+}
+
+/// Explains why a forced failover waits, if the primary node is writing alone.
+fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<String> {
+    let primary = Replicas::of(instance, instance.primary);
+    let behind = Replicas::of(instance, target.uuid).left_behind(&primary, facts);
+    let index = behind.iter().next()?.index;
+    Some(format!(
+        " - WARNING: The primary node answers and has the current data of disk {index}, so \
+         --ignore-consistency does not apply; waiting for the replicas to connect"
+    ))
+}
+
+/// Whether the old node can stop the guest. Its silence proves nothing: the guest may run on. Only
+/// of a node that is marked offline somebody has said that it does not.
+fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<bool, Fault> {
+    if let Some(Fact::Unreachable { reason }) =
+        facts.get(source.uuid, &guest::guest_query(instance))
+    {
+        if source.offline {
+            return Ok(false);
+        }
+        let (name, node) = (&instance.name, &source.name);
+        let text = format!(
+            "Could not shutdown instance {name} on node {node}, which does not answer ({reason}) \
+             and may still run it; if its machine is dead, make sure that it stays off, run \
+             `gnt-node modify --offline yes {node}`, and try again"
+        );
+        return Err(Fault::new(FaultCode::EnvironmentError, text));
+    }
+    guest::running(facts, instance, source).map(|_| true)
+}
+
+/// An old run of the instance that is left on its new node. A newer one is no rest.
+pub(crate) fn left_over(
+    facts: &Facts,
+    instance: &Instance,
+    target: &Node,
+) -> Result<Option<RunEpoch>, Fault> {
+    match guest::running(facts, instance, target)? {
+        Some(report) if report.epoch >= instance.run_epoch => {
+            let text = format!(
+                "node {} already runs instance {}; `gnt-instance migrate --cleanup {}` finds out \
+                 where it belongs",
+                target.name, instance.name, instance.name
+            );
+            Err(Fault::new(FaultCode::WrongState, text))
+        }
+        report => Ok(report.map(|report| report.epoch)),
+    }
+}
+
+/// Steps, and the lines that the next of them will say.
+pub(crate) struct Script {
+    pub(crate) steps: Vec<Step>,
+    lines: Vec<String>,
+}
+
+impl Script {
+    /// None yet, and the first lines.
+    pub(crate) fn saying(lines: Vec<String>) -> Self {
+        Self { steps: Vec::new(), lines }
+    }
+
+    pub(crate) fn say(&mut self, line: impl Into<String>) {
+        self.lines.push(line.into());
+    }
+
+    pub(crate) fn add(&mut self, mut step: Step) {
+        if !self.lines.is_empty() {
+            self.lines.extend(step.says.take());
+            step.says = Some(self.lines.join("\n"));
+            self.lines.clear();
+        }
+        self.steps.push(step);
+    }
+
+    /// Says what is left to be said.
+    pub(crate) fn end(&mut self) {
+        if !self.lines.is_empty() {
+            self.add(Step::new("end".to_owned(), Act::Wait { duration: Millis(0) }));
+        }
+    }
+
+    pub(crate) fn add_all(&mut self, steps: impl IntoIterator<Item = Step>) {
+        steps.into_iter().for_each(|step| self.add(step));
+    }
+
+    /// All of them. Where the new node was chosen among all, the others are free from the first on.
+    pub(crate) fn steps_of(mut self, instance: &Instance, to: &Node, chosen: bool) -> Vec<Step> {
+        if let Some(first) = self.steps.first_mut().filter(|_| chosen) {
+            let nodes = instance.nodes().chain([to.uuid]);
+            first.keeps = Some(locks_of_chosen(&instance.name, nodes));
+        }
+        self.steps
+    }
+}
+
+fn offline_warning(instance: &Instance, source: &Node) -> String {
+    format!(
+        " - WARNING: Could not shutdown instance {} on node {}, proceeding anyway; please make \
+         sure node {} is down; error details: Node is marked offline",
+        instance.name, source.name, source.name
+    )
+}
+
+/// All its steps. Once the instance belongs to its new node it stays there, whatever becomes of its
+/// start.
+pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
+    let Failover { instance, source, source_answers, target, spec, .. } = plan;
+    let is_up = instance.admin_state == AdminState::Up;
+    let mut script = Script::saying(plan.notes.clone());
+    script.add_all(plan.leftovers.iter().cloned());
+    let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
+    let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
+    // Also for a stopped instance: at its next start the old node may be gone.
+    script.say(match is_up || instance.secondary.is_some() {
+        true => "* checking disk consistency between source and target",
+        false => "* not checking disk consistency as instance is not running",
+    });
+    for asleep in plan.asleep.iter().cloned() {
+        let [_, intact] = asleep.split(&plan.lost);
+        script.add_all(intact.follow());
+    }
+    script.add_all(there.follow());
+    script.add_all(there.await_sync());
+    if !plan.forced {
+        // One that is not running only says after its start whether it is complete.
+        let unchecked = if *source_answers { &heirs } else { &plan.inactive };
+        script.add_all(unchecked.change(&ReplicaChange::Verify));
+    }
+    // The primary node notices a failed link first, and then the guest should keep running.
+    script.add_all(here.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
+    script.say("* shutting down instance on source node");
+    if *source_answers {
+        script.add(guest::stop_step(instance, shutdown_timeout, false));
+    } else {
+        script.say(offline_warning(instance, source));
+    }
+    // A stop is done when the guest has ended, also if a disk stayed open.
+    script.add_all(here.follow());
+    // The link may have failed while the guest wrote its last blocks.
+    script.add_all(there.await_sync().into_iter().filter(|_| is_up));
+    script.add_all(here.change(&ReplicaChange::Confirm));
+    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    script.add_all(plan.fences.iter().cloned());
+    if *source_answers {
+        script.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
+    }
+    // Before the configuration changes: afterwards no command could repeat it.
+    if plan.forced {
+        script.add_all(heirs.force());
+    }
+    script.say("* deactivating the instance's disks on source node");
+    let mut handovers = there.take_over(Handover::InSync);
+    handovers.extend(heirs.take_over(if plan.forced {
+        Handover::Forced
+    } else {
+        Handover::WithoutPeer
+    }));
+    let mut assign = give(instance, source, target, spec.epoch, *source_answers);
+    // In the same entry: the old node may have reported lone writes since the check.
+    if let Act::Config(deltas) = &mut assign.act {
+        deltas.extend(handovers);
+    }
+    script.add(assign);
+    script.add_all(plan.growths.steps(done));
+    if is_up {
+        let node = &target.name;
+        script.say(format!("* activating the instance's disks on target node {node}"));
+        script.say(format!("* starting the instance on the target node {node}"));
+        script.add(guest::start_step(spec, target, false));
+    }
+    script.steps_of(instance, target, plan.chosen)
+}
+
+/// The configuration says from then on that the instance is on `target`, in this run of it; the
+/// replicas of its disks change their places. `stopped`: the old node runs nothing of it any more.
+pub(crate) fn give(
+    instance: &Instance,
+    source: &Node,
+    target: &Node,
+    epoch: RunEpoch,
+    stopped: bool,
+) -> Step {
+    let change = InstanceChange::Move {
+        primary: target.uuid,
+        secondary: instance.disk_template.is_mirrored().then_some(source.uuid),
+        epoch,
+        stopped,
+    };
+    let act = guest::change(instance.uuid, instance.serial, change);
+    Step::new(format!("assign the instance to node {}", target.name), act).settles()
+}
+
+/// Ends an old run, and no other.
+pub(crate) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> Step {
+    let stop = InstanceStop {
+        instance: instance.uuid,
+        hypervisor: instance.hypervisor(),
+        timeout: Millis(0),
+        epoch: Some(epoch),
+        disks: instance.volumes(node),
+    };
+    Step::new(
+        format!("stop an outdated guest of instance {}", instance.name),
+        Act::call(node, stop),
+    )
+}

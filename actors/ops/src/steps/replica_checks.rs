@@ -1,0 +1,180 @@
+//! Whether a replica may be used without its peer, and whether one may be deleted.
+//!
+//! The log checks the first again when a node asks. Here it is checked before anything happens.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Rejection;
+use gantry_model::config::{Disk, Instance, MirrorState, Node, ReplicaTrouble};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+
+use super::guest;
+use super::mirror::Replicas;
+use crate::{need, wrong_state};
+
+/// Who takes a replica into use whose peer cannot be asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Consent {
+    /// A program, which must not risk any write.
+    Unattended,
+    /// An operator, who is warned if the log cannot rule out a loss.
+    Operator,
+    /// An operator who has accepted the loss.
+    Forced,
+}
+
+/// Asks the online nodes of an instance about their replicas.
+pub(crate) fn queries(state: &ClusterState, instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
+    let mut queries: Vec<_> = Replicas::of(instance, instance.primary).queries().collect();
+    if let Some(secondary) = guest::online_secondary(state, instance) {
+        queries.extend(Replicas::of(instance, secondary.uuid).queries());
+    }
+    queries
+}
+
+pub(crate) fn state_on(
+    facts: &Facts,
+    instance: &Instance,
+    disk: &Disk,
+    node: NodeUuid,
+) -> Option<MirrorState> {
+    facts.answer(node, &Question::mirror(instance.volume(disk, node))).copied()
+}
+
+/// Checks that the replica on `node` may be used without its peer. Returns a warning for the job's
+/// log if writes are lost, or may be.
+pub(crate) fn check_usable_alone(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    disk: &Disk,
+    node: &Node,
+    consent: Consent,
+) -> Result<Option<String>, Fault> {
+    let Some(set) = state.replicas.get(&disk.uuid) else { return Ok(None) };
+    let found = need(facts, node, &Question::mirror(instance.volume(disk, node.uuid)))?;
+    let peer = state.name_of_node(set.peer_of(node.uuid).unwrap_or(set.writer));
+    let index = disk.index;
+    if found.is_inconsistent || found.trouble == Some(ReplicaTrouble::StorageFailed) {
+        let why = if found.is_inconsistent {
+            "was never copied completely"
+        } else {
+            "has lost its storage"
+        };
+        return Err(wrong_state(format!(
+            "Disk {index} on node {} {why}, so no option can make it usable; bring node {peer} \
+             back, or see \"Old copies\" in docs/drbd.md",
+            node.name
+        )));
+    }
+    let is_outdated = found.role.is_some() && !found.in_sync;
+    let doubt = format!(
+        "Gantry cannot tell whether node {peer} wrote to disk {index} after it was last heard"
+    );
+    let warning = match (set.stale_on(node.uuid), consent) {
+        (Some(stale), Consent::Forced) => {
+            format!("Disk {index} loses data: {}", state.describe_stale(stale))
+        }
+        (Some(stale), _) => {
+            let why = state.replica_fault(set, Rejection::Stale(stale)).message;
+            return Err(wrong_state(format!("Disk {index} is degraded on target node: {why}")));
+        }
+        (None, Consent::Forced) if is_outdated => {
+            format!("Disk {index} loses the writes that only node {peer} has")
+        }
+        (None, _) if is_outdated => {
+            return Err(wrong_state(format!(
+                "Disk {index} is degraded on target node, aborting failover; --ignore-consistency \
+                 uses it anyway and loses the data that only node {peer} has"
+            )));
+        }
+        (None, _) if set.is_fenced || set.stale.is_some() => return Ok(None),
+        (None, Consent::Unattended) => {
+            return Err(wrong_state(format!(
+                "{doubt}, so it does not fail over automatically; run `gnt-instance failover {}`",
+                instance.name
+            )));
+        }
+        (None, _) => {
+            format!("{doubt}. If it did, these writes are missing now, and its copy is kept")
+        }
+    };
+    Ok(Some(format!(" - WARNING: {warning}")))
+}
+
+/// Whether the replicas of a disk refuse each other.
+pub(crate) fn is_split(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
+    let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
+    states.any(|found| found.trouble == Some(ReplicaTrouble::StandAlone))
+}
+
+/// Checks that deleting the replica on `node` destroys no write that only it has.
+pub(crate) fn check_expendable(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    disk: &Disk,
+    node: NodeUuid,
+) -> Result<(), Fault> {
+    let found = state_on(facts, instance, disk, node);
+    let has_no_data = found.is_some_and(|found| {
+        found.is_inconsistent || found.trouble == Some(ReplicaTrouble::StorageFailed)
+    });
+    let is_recorded =
+        state.replicas.get(&disk.uuid).and_then(|set| set.own_writes_on(node)).is_some();
+    if has_no_data || !(is_recorded || is_split(facts, instance, disk)) {
+        return Ok(());
+    }
+    let name = &instance.name;
+    Err(wrong_state(format!(
+        "the replica of disk {} on node {} may have writes that the other one lacks; \
+         `gnt-instance activate-disks --wait-for-sync {name}` compares them, and `gnt-instance \
+         resolve-split-brain --keep NODE {name}` chooses one if they differ",
+        disk.index,
+        state.name_of_node(node)
+    )))
+}
+
+/// Asks nodes that had a copy with writes of its own whether they still have it.
+pub(crate) fn old_copy_queries(
+    state: &ClusterState,
+    instance: &Instance,
+    node: NodeUuid,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let disks = with_old_copy(state, instance, node);
+    disks.map(|disk| (node, Question::disk_room(instance.volume(disk, node)).into())).collect()
+}
+
+/// A new replica would overwrite an old copy, because their volumes have the same name.
+pub(crate) fn check_no_old_copy(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    node: &Node,
+) -> Result<(), Fault> {
+    for disk in with_old_copy(state, instance, node.uuid) {
+        if need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?.size.is_some()
+        {
+            return Err(wrong_state(format!(
+                "node {} has an old copy of disk {} that may have writes of its own; choose \
+                 another node, or see \"Old copies\" in docs/drbd.md",
+                node.name, disk.index
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn with_old_copy<'a>(
+    state: &'a ClusterState,
+    instance: &'a Instance,
+    node: NodeUuid,
+) -> impl Iterator<Item = &'a Disk> {
+    instance.disks.iter().filter(move |disk| {
+        state
+            .replicas
+            .get(&disk.uuid)
+            .is_some_and(|set| set.old_copies.iter().any(|copy| copy.node == node))
+    })
+}

@@ -1,0 +1,115 @@
+//! Where an instance goes that every node can run, when no node is named (rows S90, S94, X158).
+//!
+//! Each node that takes instances is asked what it would be asked if it had been named, so that the
+//! allocator chooses among those to which the instance can really go.
+
+use std::collections::HashSet;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::rpc::facts::{FactQuery, Facts};
+
+use super::relocation::Moves;
+use crate::allocator;
+use crate::allocator::{Choice, Wanted, allocator, takers};
+use crate::steps::guest;
+
+/// The instance for which a node is to be chosen. None if it is named, or known from where the
+/// disks are.
+pub(crate) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a Instance> {
+    let instance = state.instance_by_name(op.name())?;
+    (op.target_node().is_none() && instance.disk_template.is_everywhere()).then_some(instance)
+}
+
+/// The nodes to which it may go.
+pub(crate) fn targets(state: &ClusterState, instance: &Instance) -> Vec<NodeUuid> {
+    let all = takers(state).into_iter().map(|node| node.uuid);
+    all.filter(|node| *node != instance.primary).collect()
+}
+
+/// What is asked where any of the targets is named, and what allocators are told.
+pub(crate) fn facts<M: Moves>(
+    op: &M,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let mut queries: Vec<(NodeUuid, FactQuery)> =
+        takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).collect();
+    queries.extend(allocator::also_told(allocator(op.iallocator(), cluster), state));
+    for node in targets(state, instance) {
+        if let Some(node) = state.nodes.get(&node) {
+            queries.extend(op.to(node.name.clone()).facts(state)?);
+        }
+    }
+    let mut known = HashSet::new();
+    queries.retain(|query| known.insert(query.clone()));
+    Ok(queries)
+}
+
+/// The choice that is to be made, among all nodes of which nothing would be said if they were
+/// named.
+pub(crate) fn choice<'a, M: Moves>(
+    op: &'a M,
+    state: &'a ClusterState,
+    instance: &'a Instance,
+    facts: &'a Facts,
+) -> Result<Choice<'a>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let (mut fit, mut refusals) = (Vec::new(), Vec::new());
+    for node in targets(state, instance).iter().filter_map(|node| state.nodes.get(node)) {
+        match op.to(node.name.clone()).check(state, facts) {
+            Ok(_) => fit.push(node.name.to_string()),
+            Err(fault) => refusals.push((&node.name, fault)),
+        }
+    }
+    if fit.is_empty() {
+        if let [(_, first), others @ ..] = refusals.as_slice()
+            && others.iter().all(|(_, fault)| fault == first)
+        {
+            // It is not about the nodes.
+            return Err(first.clone());
+        }
+        let reason = |(name, fault): &(&NodeName, Fault)| format!("{name}: {}", fault.one_line());
+        let reasons = match refusals.as_slice() {
+            [] => "all others are offline, drained or cannot run instances".to_owned(),
+            refusals => refusals.iter().map(reason).collect::<Vec<_>>().join("; "),
+        };
+        let text = format!("no other node can take instance {}: {reasons}", instance.name);
+        return Err(Fault::new(FaultCode::InsufficientResources, text));
+    }
+    let allocator = allocator(op.iallocator(), cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
+}
+
+/// What a program is asked, if one is to choose.
+pub(crate) fn more_facts<M: Moves>(
+    op: &M,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let Some(instance) = open(op, state) else { return Vec::new() };
+    allocator::question(op.iallocator(), state, || choice(op, state, instance, facts))
+}
+
+/// The opcode with the node that was chosen, and what is said of that.
+pub(crate) fn chosen<M: Moves>(
+    op: &M,
+    state: &ClusterState,
+    instance: &Instance,
+    facts: &Facts,
+) -> Result<(M, String), Fault> {
+    let choice = choice(op, state, instance, facts)?;
+    let nodes = choice.choose()?;
+    let says = choice.says(&instance.name, &nodes);
+    match nodes.into_iter().next() {
+        Some(node) => Ok((op.to(node), says)),
+        None => Err(Fault::new(FaultCode::InternalError, "the allocator has chosen no node")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

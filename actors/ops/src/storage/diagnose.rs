@@ -1,0 +1,137 @@
+//! OP_EXT_STORAGE_DIAGNOSE (rows O58, X60): which providers work on which nodes.
+
+use std::collections::BTreeSet;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::ExtStorageDiagnose;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::storage_units::ProviderReport;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::node::asked::{Asked, check_fields, warnings};
+use crate::{LogicalUnit, one_stage};
+
+/// What was found.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    rows: Vec<Vec<Value>>,
+    /// Nodes that could not be asked, and why.
+    silent: Vec<String>,
+}
+
+type Answers<'a> = [(&'a Node, &'a Vec<ProviderReport>)];
+
+/// One column for one provider. A node uses the first directory with its name.
+fn cell(state: &ClusterState, answers: &Answers<'_>, name: &str, field: &str) -> Value {
+    let first = |all: &'_ [ProviderReport]| all.iter().find(|it| it.name == name).cloned();
+    let usable = |all| first(all).filter(|it| it.problem.is_none());
+    match field {
+        "name" => json!(name),
+        "node_status" => {
+            let entry = |it: &ProviderReport| {
+                json!([
+                    it.path,
+                    it.problem.is_none(),
+                    it.problem.as_deref().unwrap_or(""),
+                    it.parameters
+                ])
+            };
+            let of_node = |(node, all): &(&Node, &Vec<ProviderReport>)| {
+                (
+                    node.name.to_string(),
+                    all.iter().filter(|it| it.name == name).map(entry).collect(),
+                )
+            };
+            Value::Object(answers.iter().map(of_node).collect())
+        }
+        "nodegroup_status" => {
+            let mut groups = Map::new();
+            for group in state.groups.values() {
+                let mut nodes =
+                    answers.iter().filter(|(node, _)| node.group == group.uuid).peekable();
+                let works = nodes.peek().is_some() && nodes.all(|(_, all)| usable(all).is_some());
+                groups.insert(group.name.to_string(), json!(works));
+            }
+            Value::Object(groups)
+        }
+        _ => {
+            let lists: Vec<_> =
+                answers.iter().filter_map(|(_, all)| Some(usable(all)?.parameters)).collect();
+            let everywhere = |it: &&(String, String)| lists.iter().all(|list| list.contains(it));
+            json!(lists.first().into_iter().flatten().filter(everywhere).collect::<Vec<_>>())
+        }
+    }
+}
+
+impl LogicalUnit for ExtStorageDiagnose {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_fields(
+            &self.output_fields,
+            &["name", "node_status", "nodegroup_status", "parameters"],
+        )
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::Providers))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &Question::providers());
+        answers.retain(|(node, _)| node.vm_capable);
+        let mut names: BTreeSet<_> =
+            answers.iter().flat_map(|(_, all)| *all).map(|it| &it.name).collect();
+        names.retain(|name| self.names.is_empty() || self.names.contains(name));
+        let row = |name: &String| {
+            self.output_fields.iter().map(|field| cell(state, &answers, name, field)).collect()
+        };
+        Ok(Plan { rows: names.into_iter().map(row).collect(), silent })
+    }
+
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        warnings(&plan.silent)
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rig::{Rig, node_id};
+
+    // covers: O58 X60
+    #[test]
+    fn a_provider_works_in_a_group_if_the_first_one_of_its_name_does_on_every_node() {
+        let state = Rig::new().state;
+        let report = |problem: Option<&str>| ProviderReport {
+            name: "zfs".into(),
+            path: "/srv/zfs".into(),
+            problem: problem.map(String::from),
+            parameters: Vec::new(),
+            has_snapshots: false,
+        };
+        let (good, hidden) = (vec![report(None)], vec![report(Some("broken")), report(None)]);
+        let works = |other| {
+            let answers =
+                [(&*state.nodes[&node_id(1)], &good), (&*state.nodes[&node_id(2)], other)];
+            cell(&state, &answers, "zfs", "nodegroup_status")["default"].take()
+        };
+        let none = Vec::new();
+        assert_eq!([&good, &hidden, &none].map(works), [true, false, false].map(Value::from));
+    }
+}

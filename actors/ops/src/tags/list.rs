@@ -1,0 +1,19 @@
+//! OP_TAGS_GET (row O62).
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::opcodes::TagsGet;
+use gantry_model::rpc::facts::Facts;
+
+use crate::read_only::Inquiry;
+use crate::wrong_input;
+
+impl Inquiry for TagsGet {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
+        let name = self.name.as_ref().filter(|it| !it.is_empty());
+        let object = serde_json::json!({ "kind": self.kind, "name": name });
+        let object = serde_json::from_value(object)
+            .map_err(|why| wrong_input(format!("kind and name: {why}")))?;
+        Ok(super::tags_of(super::resolve(&object, state)?, state).into_iter().cloned().collect())
+    }
+}

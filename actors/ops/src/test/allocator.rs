@@ -1,0 +1,178 @@
+//! OP_TEST_ALLOCATOR (rows O67, C35): what an allocator would be given, or what it would answer.
+//!
+//! It takes no locks on nodes, because nothing is done with the answer.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{DiskTemplate, Instance};
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, TestAllocator};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::steps::{Step, StepRecord};
+use serde_json::json;
+
+use crate::allocator::{Choice, Leaving, Wanted, check_iallocator, takers};
+use crate::steps::{evacuation, guest};
+use crate::{LogicalUnit, allocator, one_stage, wrong_input, wrong_state};
+
+/// Most new instances of one request, as in a batch.
+const COUNT_MAX: u32 = 200;
+
+/// Longest text of the result. It is stored in the job, and so in every snapshot until the job is
+/// archived. This is enough for about 1,500 instances.
+const TEXT_BYTES_MAX: usize = 768 * 1024;
+
+fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<InstanceCreate>, Fault> {
+    let default = guest::cluster(state)?.enabled_disk_templates.first().copied();
+    let template = op.disk_template.or(default).unwrap_or(DiskTemplate::Diskless);
+    let one = |name: String| {
+        let fields = json!({
+            "instance_name": name, "disk_template": template, "hypervisor": op.hypervisor,
+            "disks": if template == DiskTemplate::Diskless { &[][..] } else { &op.disks },
+            "nics": op.nics, "os_type": op.os, "tags": op.tags, "group_name": op.group_name,
+        });
+        let mut new: InstanceCreate = serde_json::from_value(fields).map_err(wrong_input)?;
+        (new.beparams.maxmem, new.beparams.vcpus) = (op.memory, op.vcpus);
+        new.beparams.spindle_use = op.spindle_use;
+        Ok(new)
+    };
+    match op.mode {
+        AllocatorMode::Allocate => Ok(vec![one(op.name.to_string())?]),
+        AllocatorMode::MultiAllocate => {
+            (0..op.count).map(|number| one(format!("{}{number}", op.name))).collect()
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn leaving<'a>(op: &TestAllocator, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
+    let names =
+        if op.instances.is_empty() { std::slice::from_ref(&op.name) } else { &op.instances };
+    let instances = names.iter().map(|name| guest::find(state, name).map(AsRef::as_ref));
+    let instances: Vec<&Instance> = instances.collect::<Result<_, _>>()?;
+    let from = instances.first().and_then(|it| state.nodes.get(&it.primary)).map(|it| it.group);
+    let groups = (op.mode == AllocatorMode::ChangeGroup)
+        .then(|| evacuation::target_groups(state, from, &op.target_groups));
+    Ok(Leaving { instances, mode: op.evac_mode, groups: groups.transpose()?, ignore_ratios: false })
+}
+
+fn choice<'a>(
+    op: &'a TestAllocator,
+    (state, facts): (&'a ClusterState, &'a Facts),
+    new: &'a [InstanceCreate],
+) -> Result<Choice<'a>, Fault> {
+    let wanted = match (op.mode, new) {
+        (AllocatorMode::Allocate, [one]) => Wanted::New(one),
+        (AllocatorMode::Allocate | AllocatorMode::MultiAllocate, _) => Wanted::Many(new),
+        (AllocatorMode::Relocate, _) => Wanted::Other(guest::find(state, &op.name)?),
+        (AllocatorMode::NodeEvacuate | AllocatorMode::ChangeGroup, _) => {
+            Wanted::Away(leaving(op, state)?)
+        }
+    };
+    let cluster = guest::cluster(state)?;
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    let fit = takers(state).iter().map(|node| node.name.to_string()).collect();
+    Ok(Choice { allocator, state, cluster, facts, wanted, fit })
+}
+
+impl LogicalUnit for TestAllocator {
+    /// The text.
+    type Plan = String;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if !(1..=COUNT_MAX).contains(&self.count) {
+            return Err(wrong_input(format!("count: {} is not from 1 to {COUNT_MAX}", self.count)));
+        }
+        self.disks.iter().enumerate().try_for_each(|(index, disk)| {
+            crate::instance::check_disk(DiskTemplate::Plain, index, disk)
+        })?;
+        check_iallocator(self.iallocator.as_ref(), &[])
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let nodes = state.nodes.values().filter(|node| node.vm_capable && !node.offline);
+        Ok(nodes.map(|node| (node.uuid, FactQuery::Node)).collect())
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        match (self.direction, new_instances(self, state)) {
+            (AllocatorDirection::Out, Ok(new)) => {
+                let choice = || choice(self, (state, facts), &new);
+                allocator::question(self.iallocator.as_ref(), state, choice)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<String, Fault> {
+        let new = new_instances(self, state)?;
+        let choice = choice(self, (state, facts), &new)?;
+        let text = match self.direction {
+            AllocatorDirection::In => choice.input(),
+            AllocatorDirection::Out => choice.output()?,
+        };
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(wrong_state(format!(
+                "the document has {} bytes, and a job can return {TEXT_BYTES_MAX}; to see it, run \
+                 an allocator that copies its input file",
+                text.len()
+            )));
+        }
+        Ok(text)
+    }
+
+    fn steps(&self, _plan: &String, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, text: &String, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(text.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::model::{op, with_movable, with_rack};
+    use crate::samples::with_mirrored;
+
+    fn ask(mut rig: crate::rig::Rig, direction: &str, mode: &str, name: &str) -> serde_json::Value {
+        let fields = json!({
+            "direction": direction, "mode": mode, "name": name, "count": 2,
+            "disks": [{ "size": 64 }], "evac_mode": "primary-only",
+        });
+        let text = rig.run(op("TEST_ALLOCATOR", fields));
+        serde_json::from_str(text.as_str().expect("text")).expect("a document")
+    }
+
+    // covers: C35 O67 O115 X156 X159 X160
+    #[test]
+    fn every_mode_has_an_input_and_an_answer() {
+        for (mode, name) in [
+            ("allocate", "new"),
+            ("multi-allocate", "new"),
+            ("relocate", "web1"),
+            ("node-evacuate", "web1"),
+            ("change-group", "web1"),
+        ] {
+            let rig = || with_rack(with_movable());
+            assert_eq!(ask(rig(), "in", mode, name)["request"]["type"], mode);
+            let answer = ask(rig(), "out", mode, name);
+            assert_eq!(answer["success"], true, "{mode}: {answer}");
+        }
+    }
+
+    // covers: X158
+    #[test]
+    fn a_mirrored_instance_is_relocated_from_its_secondary_node() {
+        let input = ask(with_mirrored(), "in", "relocate", "web1");
+        assert_eq!(input["request"]["relocate_from"], json!(["node3"]));
+        assert_eq!(ask(with_mirrored(), "out", "relocate", "web1")["result"], json!(["node1"]));
+    }
+}

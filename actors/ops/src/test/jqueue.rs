@@ -1,0 +1,52 @@
+//! OP_TEST_JQUEUE (rows O68, C36).
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::TestJqueue;
+use gantry_model::rpc::facts::Facts;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+
+use crate::{LogicalUnit, one_stage};
+
+/// Each line is a step, and so an entry of the log.
+const LINES_MAX: usize = 100;
+
+impl LogicalUnit for TestJqueue {
+    type Plan = ();
+
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.log_messages.len() > LINES_MAX {
+            let text = format!("log_messages must have at most {LINES_MAX} lines");
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
+        Ok(())
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage(state.master.map(|node| (LockName::node(node), LockMode::Exclusive))))
+    }
+
+    fn check(&self, _state: &ClusterState, _facts: &Facts) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn steps(&self, (): &(), _done: &[StepRecord]) -> Vec<Step> {
+        let say = |(number, line): (usize, &String)| {
+            let pause = Act::Wait { duration: Millis(1) };
+            Step::new(format!("write line {number}"), pause).says(format!("TESTMSG={line}"))
+        };
+        self.log_messages.iter().enumerate().map(say).collect()
+    }
+
+    fn result(&self, (): &(), _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        match self.fail {
+            true => Err(Fault::new(FaultCode::WrongState, "the opcode was asked to fail")),
+            false => Ok(true),
+        }
+    }
+}

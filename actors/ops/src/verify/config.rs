@@ -1,0 +1,73 @@
+//! Checks of the configuration alone (rows V1, V2).
+
+use std::collections::BTreeSet;
+
+use gantry_engine::state::ClusterState;
+use gantry_link::identity::valid_until;
+use gantry_model::errors::Fault;
+use gantry_model::units::Timestamp;
+use gantry_model::verify::{Code, Problem, VerdictPart};
+
+use super::{Findings, Work};
+use crate::steps::guest;
+
+const DAY_S: u64 = 24 * 3600;
+
+/// Ganeti's limits for the days that a certificate has left.
+const EXPIRY_WARNING_DAYS: u64 = 30;
+const EXPIRY_ERROR_DAYS: u64 = 7;
+
+/// The problem of a certificate that expires soon. `what` is its subject.
+pub(super) fn expiry(code: Code, what: &str, left_s: u64, fix: String) -> Option<Problem> {
+    let limits = [EXPIRY_ERROR_DAYS, EXPIRY_WARNING_DAYS];
+    let days = limits.into_iter().find(|days| left_s < days * DAY_S)?;
+    let text = match left_s {
+        0 => format!("{what} has expired"),
+        _ => format!("{what} expires within {days} days"),
+    };
+    Some(Problem::new(code, text, fix).error_if(days == EXPIRY_ERROR_DAYS))
+}
+
+/// The part of a verdict that belongs to no group.
+pub fn config(state: &ClusterState, work: &Work, now: Timestamp) -> Result<VerdictPart, Fault> {
+    let (cluster, mut found) = (guest::cluster(state)?, Findings::default());
+    let pool = state.pool_without(&BTreeSet::new());
+    if pool.now < pool.wanted {
+        let text = format!("not enough master candidates: {} of {}", pool.now, pool.wanted);
+        let next = state.promotions(cluster.candidate_pool_size, &BTreeSet::new());
+        let next = next.first().map_or("NODE", |node| node.name.as_str());
+        let fix = format!("run `gnt-node modify --master-candidate yes {next}`");
+        found.error(Code::ClusterCfg, "", text, fix);
+    }
+    for instance in state.instances.values().filter(|it| !work.instances.contains(&it.name)) {
+        let name = &instance.name;
+        if let Err(fault) = guest::check_parameters(cluster, instance) {
+            let text = format!("instance {name} cannot start: {}", fault.message);
+            let fix = format!("change that with `gnt-instance modify {name}`");
+            found.error(Code::ClusterCfg, "", text, fix);
+        }
+        if let Some(open) = instance.open_migration {
+            let target = state.name_of_node(open.target);
+            let text = format!("the migration of instance {name} to {target} did not finish");
+            let fix = format!("run `gnt-instance migrate --cleanup {name}`");
+            found.error(Code::ClusterCfg, "", text, fix);
+        }
+    }
+    if state.is_merging() {
+        let text = "a merge with another cluster has not finished".to_owned();
+        found.error(Code::ClusterCfg, "", text, "run `gnt-cluster merge` again, as before".into());
+    }
+    let signing = state.trust.signing.as_ref();
+    if let Some(until) = signing.and_then(|authority| valid_until(&authority.certificate)) {
+        let fix = "run `gnt-cluster renew-crypto --new-cluster-certificate`".to_owned();
+        let left_s = until.saturating_sub(now.seconds());
+        let problem = expiry(Code::ClusterCert, "the cluster's certificate authority", left_s, fix);
+        problem.into_iter().for_each(|problem| found.add("", problem));
+    }
+    let notes = [
+        (state.watcher_pause(now).is_some(), "the watcher is paused."),
+        (cluster.settings.queue_drained, "the job queue is drained."),
+    ];
+    let notes = notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned());
+    Ok(VerdictPart { findings: found.0, notes: notes.collect(), ..VerdictPart::default() })
+}

@@ -1,0 +1,299 @@
+//! What nodes are asked for `verify`, and which of their answers count.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use gantry_engine::query::Picture;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Lookup;
+use gantry_model::config::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
+use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
+use gantry_model::messages::Report;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::OpCode;
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
+use gantry_model::rpc::report::ReportEvent;
+use gantry_model::steps::Act;
+use gantry_model::units::Timestamp;
+use gantry_model::verify::{Checkup, Code, DiskDefect, Examination};
+
+/// Which disks are looked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Those that cost no program each.
+    Routine,
+    /// Those in Ceph and Gluster too.
+    Live,
+}
+
+impl Depth {
+    pub(super) fn includes(self, disk: &Disk) -> bool {
+        match disk.template().features().lookup {
+            Lookup::Local => true,
+            Lookup::Remote => self == Self::Live,
+            Lookup::Attach => false,
+        }
+    }
+}
+
+/// What running jobs have begun to change.
+#[derive(Clone, Debug, Default)]
+pub struct Work {
+    pub instances: BTreeSet<InstanceName>,
+    pub nodes: BTreeSet<NodeUuid>,
+}
+
+impl Work {
+    /// Adds the work that is under way in a state.
+    pub fn and(mut self, state: &ClusterState) -> Self {
+        let ops =
+            state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|it| &it.ops);
+        for op in ops.filter(|op| !op.status.is_final() && !op.steps.is_empty()) {
+            // A new instance is in the configuration before its guest starts.
+            match &op.input.op {
+                OpCode::InstanceCreate(op) => self.instances.extend([op.instance_name.clone()]),
+                OpCode::InstanceRename(op) => self.instances.extend([op.new_name.clone()]),
+                _ => {}
+            }
+            let mut named = op.input.op.clone();
+            self.instances.extend(named.named().instances.into_iter().map(|name| name.clone()));
+            self.nodes.extend(op.steps.iter().filter_map(|record| match record.step.act {
+                Act::Call { node, .. } => Some(node),
+                _ => None,
+            }));
+        }
+        self
+    }
+}
+
+/// What each online node that `wanted` selects is to examine.
+pub fn checkups(
+    state: &ClusterState,
+    depth: Depth,
+    wanted: &dyn Fn(NodeUuid) -> bool,
+) -> BTreeMap<NodeUuid, Checkup> {
+    let (mut all, mut bridges) = (BTreeMap::new(), BTreeMap::<GroupUuid, BTreeSet<String>>::new());
+    let Some(cluster) = &state.cluster else { return all };
+    let programs = state.nodes.values().filter_map(|node| state.oob_program(node));
+    let mut oob_programs: Vec<String> = programs.map(str::to_owned).collect();
+    oob_programs.sort_unstable();
+    oob_programs.dedup();
+    for node in state.nodes.values().filter(|node| !node.offline && wanted(node.uuid)) {
+        all.insert(node.uuid, without_guests(state, cluster, node, &oob_programs));
+    }
+    for instance in state.instances.values() {
+        for node in instance.nodes() {
+            let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
+            if let Some(checkup) = all.get_mut(&node) {
+                checkup.disks.extend(disks.map(|disk| instance.volume(disk, node)));
+            }
+        }
+        let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
+        let is_real = instance.hypervisor() != HypervisorKind::Fake;
+        let Some((group, defaults)) = group.filter(|_| is_real) else { continue };
+        let nics = instance.nics.iter().map(|nic| defaults.nic_parameters(nic));
+        let links = nics.filter(|nic| nic.mode != NicMode::Routed).map(|nic| nic.link);
+        bridges.entry(group).or_default().extend(links);
+    }
+    for detached in state.detached.values() {
+        let Disk { uuid, instance, index, size, mode, ref location, .. } = detached.disk;
+        for node in &detached.nodes {
+            let (location, replica, firmware) = (location.clone(), None, None);
+            let disk = Volume { uuid, instance, index, size, mode, replica, firmware, location };
+            all.get_mut(node).into_iter().for_each(|it| it.disks.push(disk.clone()));
+        }
+    }
+    for (node, checkup) in all.iter_mut().filter(|(_, it)| !it.hypervisors.is_empty()) {
+        let of_group = state.group_of(*node).and_then(|group| bridges.get(&group));
+        checkup.bridges.extend(of_group.into_iter().flatten().cloned());
+    }
+    introduce(state, depth, &mut all);
+    all
+}
+
+/// How many of the following nodes of its group each node connects to: between calls, and with
+/// `--live`. All pairs would be 10,000 handshakes for 100 nodes.
+const NEIGHBORS: (usize, usize) = (2, 32);
+
+/// Gives each node that runs guests its neighbors.
+fn introduce(state: &ClusterState, depth: Depth, all: &mut BTreeMap<NodeUuid, Checkup>) {
+    let n_neighbors = if matches!(depth, Depth::Live) { NEIGHBORS.1 } else { NEIGHBORS.0 };
+    let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
+    let hosts = all.iter().filter(|(_, checkup)| !checkup.hypervisors.is_empty());
+    for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {
+        rings.entry(node.group).or_default().push(node);
+    }
+    for ring in rings.values() {
+        for (place, node) in ring.iter().enumerate() {
+            let next = ring.iter().cycle().skip(place + 1).take(n_neighbors.min(ring.len() - 1));
+            let next = next.map(|it| (it.uuid, it.address.clone()));
+            all.entry(node.uuid).or_default().neighbors.extend(next);
+        }
+    }
+}
+
+fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[String]) -> Checkup {
+    let mut checkup = Checkup::default();
+    if node.master_capable {
+        checkup.oob_programs = oob.to_vec();
+        checkup.master_ip_script = cluster.settings.use_external_mip_script;
+    }
+    if !node.vm_capable || node.witness {
+        return checkup;
+    }
+    let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_files();
+    let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
+    let pools = cluster.enabled_disk_templates.iter().filter(has_pool).map(pool);
+    let replicates = cluster
+        .enabled_disk_templates
+        .iter()
+        .any(|template| template.features().network_replication);
+    Checkup {
+        hypervisors: cluster.enabled_hypervisors.clone(),
+        pools: pools.filter(|(_, name)| !name.is_empty()).collect(),
+        secondary_ip: node.own_secondary_ip().filter(|_| replicates),
+        drbd_helper: cluster.settings.drbd_helper.clone(),
+        exclusive_storage: state.has_exclusive_storage(node),
+        ..checkup
+    }
+}
+
+/// Why a node could not be examined.
+#[derive(Debug)]
+pub(super) struct ExaminationFailure {
+    /// The code under which `verify` reports it.
+    pub(super) code: Code,
+    /// What the node, or the link to it, has said.
+    pub(super) reason: String,
+}
+
+/// A node's answer to a checkup.
+#[derive(Debug)]
+pub struct Examined {
+    /// The master's clock when it arrived.
+    pub at: Timestamp,
+    /// Identifies the checkup; `None` if a job was at work there, and a part of the answer is void.
+    asked: Option<u64>,
+    /// Without its `disks`; or why there is no answer.
+    pub(super) found: Result<Examination, ExaminationFailure>,
+    pub disks: BTreeMap<DiskUuid, DiskDefect>,
+}
+
+fn digest(checkup: &Checkup) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    checkup.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl Examined {
+    /// `is_calm` is false if a job may have changed the node while it looked.
+    pub fn new(checkup: &Checkup, answer: Fact, at: Timestamp, is_calm: bool) -> Self {
+        let mut found = match answer {
+            Fact::Examination(found) => Ok(*found),
+            Fact::No { reason } | Fact::Unreachable { reason } => {
+                Err(ExaminationFailure { code: Code::NodeRpc, reason })
+            }
+            _ => Err(ExaminationFailure {
+                code: Code::NodeRpc,
+                reason: "it answered another question".to_owned(),
+            }),
+        };
+        let mut disks = BTreeMap::new();
+        if let Ok(found) = &mut found {
+            disks.extend(std::mem::take(&mut found.disks));
+            if !is_calm {
+                (found.unknown_volumes, found.unknown_replicas) = Default::default();
+            }
+        }
+        Self { at, asked: is_calm.then(|| digest(checkup)), found, disks }
+    }
+
+    /// Whether it is the complete answer to this checkup.
+    pub fn answers(&self, checkup: &Checkup) -> bool {
+        self.asked == Some(digest(checkup))
+    }
+
+    /// Whether the node has missed a neighbor, which may only have been restarting.
+    pub fn has_missed_a_neighbor(&self) -> bool {
+        self.found.as_ref().is_ok_and(|found| !found.unreached.is_empty())
+    }
+
+    /// Drops what was found about a disk that a job was changing.
+    pub fn forget(&mut self, disk: DiskUuid) {
+        self.disks.remove(&disk);
+    }
+
+    /// Why the node gave no answer.
+    pub fn failure(&self) -> Option<&str> {
+        self.found.as_ref().err().map(|failure| failure.reason.as_str())
+    }
+}
+
+/// What is known of the nodes.
+pub struct Evidence {
+    pub picture: Arc<Picture>,
+    pub examined: BTreeMap<NodeUuid, Arc<Examined>>,
+    /// Nodes that are being examined again, and were not waited for any longer.
+    pub overdue: BTreeSet<NodeUuid>,
+    pub work: Work,
+    pub depth: Depth,
+}
+
+impl Evidence {
+    /// What a job asks these nodes, for [`Evidence::of_facts`].
+    pub fn queries(
+        state: &ClusterState,
+        depth: Depth,
+        nodes: &[NodeUuid],
+    ) -> Vec<(NodeUuid, FactQuery)> {
+        let all = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
+        all.flat_map(|(node, checkup)| {
+            let checkup = FactQuery::Checkup(Box::new(checkup));
+            [FactQuery::Node, FactQuery::Guests, checkup].map(|query| (node, query))
+        })
+        .collect()
+    }
+
+    pub fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
+        let (work, mut picture) = (Work::default().and(state), Picture::default());
+        let (now, mut examined) = (checkups(state, depth, &|_| true), BTreeMap::new());
+        for (node, query, fact) in &facts.answers {
+            let FactQuery::Checkup(checkup) = query else { continue };
+            let is_calm = !work.nodes.contains(node) && now.get(node) == Some(checkup);
+            let mut answer = Examined::new(checkup, fact.clone(), facts.now, is_calm);
+            match (facts.get(*node, &FactQuery::Node), facts.get(*node, &FactQuery::Guests)) {
+                (Some(Fact::Node(info)), Some(Fact::Guests(guests))) => {
+                    let (info, guests) = (info.clone(), guests.clone());
+                    let events = vec![ReportEvent::Full { info, guests, unreadable: Vec::new() }];
+                    let boot = gantry_wire::BootId(Default::default());
+                    picture.report(Report { node: *node, boot, first: 0, events });
+                }
+                (Some(Fact::No { reason }), _) => {
+                    answer.found =
+                        Err(ExaminationFailure { code: Code::NodeSetup, reason: reason.clone() });
+                }
+                (_, Some(Fact::No { reason })) => {
+                    answer.found =
+                        Err(ExaminationFailure { code: Code::NodeHv, reason: reason.clone() });
+                }
+                _ => {}
+            }
+            examined.insert(*node, Arc::new(answer));
+        }
+        Self { picture: Arc::new(picture), examined, overdue: BTreeSet::new(), work, depth }
+    }
+
+    /// What a node has found, unless it is offline or out of reach by now.
+    pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &Examination)> {
+        let examined = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
+        Some((examined, examined.found.as_ref().ok()?))
+    }
+
+    /// Whether the node is online, and not known to be disconnected.
+    pub fn reaches(&self, node: &Node) -> bool {
+        let reports = self.picture.node(node.uuid).is_some_and(|it| it.connected);
+        !node.offline && (reports || node.witness)
+    }
+}

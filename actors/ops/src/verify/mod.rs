@@ -1,0 +1,185 @@
+//! The checks of `gnt-cluster verify` (rows V1 to V58). They are pure, and the same for the
+//! master's continuous look and for the jobs of `--live`; only their [`Evidence`] differs.
+//!
+//! A check never reports what a running job has left half done.
+
+mod assessment;
+mod config;
+mod evidence;
+mod instances;
+mod nodes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::nice_key;
+use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Instance, Node, NodeGroup};
+use gantry_model::errors::Fault;
+use gantry_model::ids::GroupUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::query::{Pattern, PatternError};
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::Millis;
+use gantry_model::verify::{Code, Finding, Problem, VerdictPart};
+
+pub use self::config::config;
+pub use self::evidence::{Depth, Evidence, Examined, Work, checkups};
+use super::{allocator, one_stage};
+use crate::steps::guest;
+
+/// Most findings of one code in one part. More would bury the others, and may not fit a message.
+const OF_CODE_MAX: usize = 100;
+
+/// An entry of the cluster's `reserved_lvs`, which must match a whole `group/name`.
+pub fn reserved(text: &str) -> Result<Pattern, PatternError> {
+    Pattern::new(text).and_then(|_| Pattern::new(&format!("^(?:{text})$")))
+}
+
+/// One group, and what is known of it.
+struct Scope<'a> {
+    state: &'a ClusterState,
+    cluster: &'a Cluster,
+    evidence: &'a Evidence,
+    group: &'a NodeGroup,
+    nodes: Vec<&'a Node>,
+    instances: Vec<&'a Instance>,
+}
+
+#[derive(Default)]
+struct Findings(Vec<Finding>);
+
+impl Findings {
+    fn add(&mut self, object: &str, problem: Problem) {
+        self.0.push(Finding { object: object.to_owned(), problem, since: None, cause: None });
+    }
+
+    fn error(&mut self, code: Code, object: &str, text: String, fix: String) {
+        self.add(object, Problem::new(code, text, fix));
+    }
+
+    fn warning(&mut self, code: Code, object: &str, text: String, fix: String) {
+        self.add(object, Problem::new(code, text, fix).error_if(false));
+    }
+}
+
+/// Verifies one group or all of them.
+pub fn groups(
+    state: &ClusterState,
+    evidence: &Evidence,
+    only: Option<GroupUuid>,
+) -> Result<Vec<VerdictPart>, Fault> {
+    let cluster = guest::cluster(state)?;
+    let wanted = |group: &NodeGroup| only.is_none_or(|only| only == group.uuid);
+    let info_of = |node| Some(&evidence.picture.node(node).filter(|it| it.connected)?.info);
+    let risks = allocator::risks::risks(cluster, state, &info_of, &wanted);
+    let mut instances: BTreeMap<Option<GroupUuid>, Vec<&Instance>> = BTreeMap::new();
+    for instance in state.instance_names.values().filter_map(|id| state.instances.get(id)) {
+        instances.entry(state.group_of(instance.primary)).or_default().push(instance);
+    }
+    let mut parts = BTreeMap::new();
+    for group in state.groups.values().filter(|group| wanted(group)) {
+        let mut nodes: Vec<_> = state.nodes_in(group.uuid).collect();
+        nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
+        let nodes = nodes.into_iter().map(AsRef::as_ref).collect();
+        let instances = instances.remove(&Some(group.uuid)).unwrap_or_default();
+        let scope = Scope { state, cluster, evidence, group, nodes, instances };
+        let mut found = Findings::default();
+        nodes::check(&scope, &mut found);
+        instances::check(&scope, &mut found);
+        nodes::check_placement(&scope, &risks, &mut found);
+        let examined_at = |node: &&Node| {
+            let examined = evidence.examined.get(&node.uuid).filter(|it| it.found.is_ok());
+            (node.name.clone(), examined.filter(|_| !node.offline).map(|it| it.at))
+        };
+        let part = VerdictPart {
+            group: Some(group.name.clone()),
+            nodes: scope.nodes.iter().map(examined_at).collect(),
+            findings: found.0,
+            assessment: assessment::of(cluster),
+            notes: notes(&scope),
+        };
+        parts.insert(group.name.as_str(), part);
+    }
+    Ok(parts.into_values().collect())
+}
+
+/// Row V51, and what was not checked.
+fn notes(scope: &Scope<'_>) -> Vec<String> {
+    let Scope { cluster, evidence, .. } = scope;
+    let instances =
+        |is: &dyn Fn(&Instance) -> bool| scope.instances.iter().filter(|it| is(it)).count();
+    let nodes = |is: &dyn Fn(&Node) -> bool| scope.nodes.iter().filter(|it| is(it)).count();
+    let unchecked = |depth: Depth, it: &Instance| it.disks.iter().any(|it| !depth.includes(it));
+    let counts = [
+        (
+            instances(&|it| !it.disk_template.is_mirrored() && !it.disk_template.is_everywhere()),
+            "non-redundant instance(s) found.",
+        ),
+        (
+            instances(&|it| !it.beparams.over(&cluster.beparams).auto_balance),
+            "non-auto-balanced instance(s) found.",
+        ),
+        (
+            instances(&|it| it.admin_state == gantry_model::config::AdminState::Offline),
+            "offline instance(s) found.",
+        ),
+        (nodes(&|it| it.offline), "offline node(s) found."),
+        (nodes(&|it| it.drained), "drained node(s) found."),
+        (
+            nodes(&|it| it.is_in_maintenance()),
+            "node(s) in maintenance; `gnt-cluster maintain --abort` ends it.",
+        ),
+        (
+            instances(&|it| evidence.work.instances.contains(&it.name)),
+            "instance(s) not checked, because jobs are changing them.",
+        ),
+        (
+            instances(&|it| unchecked(evidence.depth, it) && !unchecked(Depth::Live, it)),
+            "instance(s) on Ceph or Gluster; only --live looks for their disks.",
+        ),
+        (
+            instances(&|it| unchecked(Depth::Live, it)),
+            "instance(s) on external storage, whose disks are not checked.",
+        ),
+    ];
+    counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect()
+}
+
+/// Keeps [`OF_CODE_MAX`] errors and as many warnings of each code, and notes the rest.
+pub fn shorten(part: &mut VerdictPart) {
+    let mut counts = BTreeMap::<(Code, bool), usize>::new();
+    part.findings.retain(|Finding { problem, .. }| {
+        let count = counts.entry((problem.code, problem.is_error)).or_default();
+        *count += 1;
+        *count <= OF_CODE_MAX
+    });
+    for ((code, _), count) in counts.into_iter().filter(|(_, count)| *count > OF_CODE_MAX) {
+        let (n_more, code) = (count - OF_CODE_MAX, code.as_str());
+        part.notes.push(format!("{n_more} more finding(s) of {code} are not shown."));
+    }
+}
+
+/// The nodes of a group, and those elsewhere that have replicas of its instances.
+pub(super) fn nodes_of(state: &ClusterState, group: GroupUuid) -> Vec<gantry_model::ids::NodeUuid> {
+    let others = state.instances_in(group).filter_map(|instance| instance.secondary);
+    let mut nodes: Vec<_> = state.nodes_in(group).map(|node| node.uuid).chain(others).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
+}
+
+/// Shared locks on a group with its instances and nodes (rows O6, O8).
+pub(super) fn locks(state: &ClusterState, group: GroupUuid) -> LockStage {
+    let instances = state.instances_in(group).map(|instance| LockName::instance(&instance.name));
+    let nodes = nodes_of(state, group).into_iter().map(LockName::node);
+    let names = instances.chain([LockName::nodegroup(group)]).chain(nodes);
+    one_stage(names.map(|name| (name, LockMode::Shared)))
+}
+
+/// A step that only writes these lines into the job's log.
+pub(super) fn report(name: &str, lines: &[String]) -> Step {
+    Step::new(name, Act::Wait { duration: Millis(0) }).says_if(super::log_entry(lines))
+}
