@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_link::Link;
-use gantry_master::hosting::host_jobs;
+use gantry_master::job::hosting::host_jobs;
 use gantry_master::{CertificateSigner, LockWaits, Master, MasterConfig, witness};
 use gantry_model::config::Node;
 use gantry_model::config::trust::Distrust;

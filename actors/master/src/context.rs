@@ -16,10 +16,10 @@ use gantry_store::{ProposeError, Snapshot, Store};
 use gantry_wire::Role;
 use uuid::Uuid;
 
-use crate::absences::Absences;
-use crate::data_key::DataKeys;
-use crate::duties::master_ip::Address;
-use crate::lock_waits::LockWaits;
+use crate::down_nodes::Absences;
+use crate::keys::data_key::DataKeys;
+use crate::locks::waits::LockWaits;
+use crate::reconcilers::master_ip::Address;
 use crate::requests::Requests;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one flush of a

@@ -4,22 +4,17 @@
 //! daemon when the store says that this node leads, stopped when it does not. Deliberately absent:
 //! hypervisors, storage, files and processes; whatever happens on a node is asked of its actors.
 
-mod absences;
-mod cluster_actor;
-mod cluster_key;
+mod cluster;
 mod context;
-mod data_key;
-mod duties;
-mod expected;
-pub mod hosting;
-mod job_actor;
-mod lock_actor;
-mod lock_waits;
-mod reign;
+mod down_nodes;
+pub mod job;
+mod keys;
+mod locks;
+mod reconcilers;
 mod requests;
-mod secrets;
+mod term;
 pub mod witness;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};
-pub use lock_waits::{LockWaits, LockWaitsSeen};
-pub use reign::{Master, StartError};
+pub use locks::waits::{LockWaits, LockWaitsSeen};
+pub use term::{Master, StartError};

@@ -1,6 +1,6 @@
 //! What jobs and commands want of the holders of the log for the moment, and waiting for it.
 //!
-//! Shared by them and by the duty for the holders ([`crate::duties::holders`]), which alone does
+//! Shared by them and by the duty for the holders ([`crate::reconcilers::membership`]), which alone does
 //! it. Lasts as long as the reign: the next leader is asked again.
 
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::duties::holders::{holds, membership};
-use crate::job_actor::connected;
+use crate::job::connected;
+use crate::reconcilers::membership::{holds, membership};
 
 /// How often it is looked whether a wish has come true. A look reads a few words in memory; higher
 /// keeps a job waiting that long for nothing.

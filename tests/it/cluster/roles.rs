@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_engine::state::ClusterState;
-use gantry_master::hosting::{
+use gantry_master::job::hosting::{
     AcquireHosted, CommitHosted, HostJob, TellHosted, TouchHosted, job_host_path,
 };
 use gantry_model::config::NodeTerms;

@@ -1,7 +1,7 @@
 //! OP_NODE_SET_PARAMS (rows O27, C113, P30 to P39): flags, addresses and parameters of a node.
 //!
 //! What becomes of the log when a node is a candidate, or none any more, is the leader's business
-//! ([`gantry_master::duties::holders`]). The opcode waits for it, so that the operator knows when the node
+//! ([`gantry_master::reconcilers::membership`]). The opcode waits for it, so that the operator knows when the node
 //! may be switched off.
 
 mod returned;

@@ -10,7 +10,7 @@ use gantry_model::params::PrivateParams;
 use gantry_wire::RequestId;
 
 use crate::context::MasterContext;
-use crate::data_key::seal_private;
+use crate::keys::data_key::seal_private;
 
 /// Who submits gives values, not names of what the log has sealed: these could be another's.
 pub(super) fn check_given(job: &NewJob) -> Result<(), Fault> {

@@ -21,7 +21,7 @@ use super::ClusterActor;
 use super::archive::from_history;
 use super::sealing::{check_given, seal};
 use crate::context::MasterContext;
-use crate::expected::check_expected;
+use crate::job::expected::check_expected;
 
 /// How long a job that nobody was told of may still be asked for: longer than a client repeats its
 /// submission. Lower ends the job of a client that is about to ask again, higher lets one begin
@@ -201,7 +201,7 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
         _ => Err(fault),
     };
     for request in &mut job.ops {
-        gantry_ops::steps::firmware::add_disk(&mut request.op, state);
+        gantry_ops::add_firmware_disks(&mut request.op, state);
         let named = request.op.named();
         for name in named.nodes {
             match state.find_node(name.as_str()) {

@@ -29,11 +29,11 @@ use gantry_store::Store;
 use gantry_wire::{Access, ActorPath, Message};
 use serde::{Deserialize, Serialize};
 
-use crate::absences::Absences;
 use crate::context::{MasterConfig, MasterContext};
-use crate::duties::holders::{SILENT_FOR, membership};
-use crate::duties::master_ip::Address;
-use crate::job_actor::JobActor;
+use crate::down_nodes::Absences;
+use crate::job::JobActor;
+use crate::reconcilers::master_ip::Address;
+use crate::reconcilers::membership::{SILENT_FOR, membership};
 use crate::requests::Requests;
 
 /// How long a host may need to apply what the master already has. The entry is on its way when it

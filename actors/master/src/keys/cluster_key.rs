@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::KeyGeneration;
 
 use crate::context::MasterContext;
-use crate::data_key::DataKeys;
+use crate::keys::data_key::DataKeys;
 
 /// Brings into the log what is only in files of this node, then removes the files. A reign goes on
 /// without: it can do all but certify and use secrets.

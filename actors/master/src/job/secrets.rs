@@ -10,7 +10,7 @@ use gantry_model::rpc::calls::{BackupAction, NodeCall};
 use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use crate::context::{MasterContext, SignError};
-use crate::data_key::{DataKeys, open_private, seal_private};
+use crate::keys::data_key::{DataKeys, open_private, seal_private};
 
 async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
     let name = match params {

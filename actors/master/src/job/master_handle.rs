@@ -10,12 +10,12 @@ use gantry_runtime::{ActorRef, LocalRef};
 use gantry_wire::{Message, NotDelivered};
 
 use super::LOCK_WAIT_MAX;
-use crate::cluster_actor::ClusterActor;
+use crate::cluster::ClusterActor;
 use crate::context::{COMMIT_DEADLINE, MasterContext};
-use crate::hosting::{
+use crate::job::hosting::{
     AcquireHosted, CATCH_UP, CommitHosted, Hosted, HostedLocks, JobNews, Placement, TellHosted,
 };
-use crate::lock_actor::LockActor;
+use crate::locks::LockActor;
 
 /// What is held, or why it is not.
 pub(super) type Granted = Result<Vec<(LockName, LockMode)>, Fault>;

@@ -6,7 +6,7 @@ use gantry_model::messages::AutoArchived;
 use gantry_model::units::Millis;
 
 use super::Duty;
-use crate::cluster_actor::archive::auto_archive;
+use crate::cluster::archive::auto_archive;
 use crate::context::MasterContext;
 
 /// How often old jobs are looked for: as often as Ganeti's watcher runs. Lower makes an entry for

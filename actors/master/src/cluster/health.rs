@@ -23,9 +23,9 @@ use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
 use super::ClusterActor;
-use super::questions::is_looker;
+use super::query_pool::is_looker;
 use crate::context::MasterContext;
-use crate::job_actor::gather_facts;
+use crate::job::gather_facts;
 
 /// How often it is seen whether something has happened. Higher makes "first seen" less exact.
 const TICK: Duration = Duration::from_secs(5);

@@ -24,8 +24,8 @@ use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::time::Instant;
 
 use super::Duty;
-use crate::cluster_key;
 use crate::context::{CertificateSigner, MasterContext};
+use crate::keys::cluster_key;
 
 /// How often it is looked whether something is to be done. A look without a change goes over the
 /// nodes in memory; higher and a new candidate is protected that much later.

@@ -16,7 +16,7 @@ use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId}
 
 use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
-use crate::secrets;
+use crate::job::secrets;
 
 /// How long a node is waited for that is not connected, and down or given up. Lower would miss one
 /// that is just coming back over a slow line, higher makes all jobs wait that long for each that
@@ -218,7 +218,7 @@ pub(super) async fn rotate_key_for_authority(
     };
     let rotate = async {
         gantry_ops::may_replace_authority(&context.state())?;
-        crate::cluster_key::rotate(context).await
+        crate::keys::cluster_key::rotate(context).await
     };
     let Err(fault) = rotate.await else { return Ok(()) };
     let answers = vec![(*node, query.clone(), Fact::No { reason: fault.one_line() })];

@@ -11,12 +11,13 @@ use gantry_runtime::{SpawnError, SpawnOptions, System, Thread};
 use gantry_store::{Store, StoreError};
 use tokio::sync::watch;
 
-use crate::absences::Absences;
-use crate::cluster_actor::ClusterActor;
+use crate::cluster::ClusterActor;
 use crate::context::{COMMIT_DEADLINE, MasterConfig, MasterContext};
-use crate::duties;
-use crate::duties::master_ip::{self, Address};
-use crate::lock_actor::LockActor;
+use crate::down_nodes::Absences;
+use crate::locks::LockActor;
+use crate::reconcilers;
+use crate::reconcilers::master_ip;
+use crate::reconcilers::master_ip::Address;
 use crate::requests::Requests;
 
 /// Why a leader could not begin its reign.
@@ -71,7 +72,7 @@ impl Master {
             address: Address::default(),
             absences: Absences::begin(),
         };
-        crate::cluster_key::found(&context).await;
+        crate::keys::cluster_key::found(&context).await;
         let keys = context.clone();
         let control = || SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let for_locks = Arc::new(context.clone());
@@ -87,7 +88,7 @@ impl Master {
             tell_scripts(&keys, former);
         }
         let ends = watch::Sender::new(false);
-        duties::start_all(&keys, former, &ends);
+        reconcilers::start_all(&keys, former, &ends);
         Ok(Self { system, store, reign, context: keys, ends })
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::ClusterActor;
 use super::archive::from_history;
-use super::questions::is_looker;
+use super::query_pool::is_looker;
 
 type Answer = Reply<Result<JobChange, Fault>>;
 

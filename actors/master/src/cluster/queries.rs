@@ -25,7 +25,7 @@ use gantry_store::Snapshot;
 use super::ClusterActor;
 use super::archive::from_history;
 use crate::context::MasterContext;
-use crate::lock_actor::LockActor;
+use crate::locks::LockActor;
 
 /// How long the lock actor and nodes may take to answer a question for people.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -469,7 +469,7 @@ impl ClusterActor {
                     vcs: self.context.config.vcs_version.clone(),
                 },
                 level: self.level_standing(&state),
-                holders: crate::duties::holders::shown(&self.context, &state),
+                holders: crate::reconcilers::membership::shown(&self.context, &state),
                 master_ip: self.context.address.shown(),
                 unheard: self.unheard(&state),
                 detached: state.detached_by_name(),

@@ -12,18 +12,18 @@ mod events;
 mod export;
 mod failover;
 mod health;
+mod job_control;
 mod join;
 mod level;
 mod merge;
 mod plan;
 mod queries;
-mod questions;
+mod query_pool;
 mod queue;
 mod replicas;
 mod reports;
 mod sealing;
 mod submit;
-mod touch;
 mod transitions;
 mod waiting;
 mod watcher;
@@ -49,14 +49,15 @@ use gantry_model::messages::{
 use gantry_model::opcodes::OpCode;
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
 use gantry_wire::TraceId;
-use questions::Questions;
+use query_pool::Questions;
 use tokio::time::Instant;
 use waiting::Waiters;
 
 use crate::context::MasterContext;
-use crate::hosting::host_for;
-use crate::job_actor::JobActor;
-use crate::lock_actor::{self, LockActor};
+use crate::job::JobActor;
+use crate::job::hosting::host_for;
+use crate::locks;
+use crate::locks::LockActor;
 
 /// What is to be done when a job has ended.
 type OnEnd = Box<dyn FnOnce(&mut ClusterActor, &JobRecord, &mut Context<ClusterActor>)>;
@@ -79,7 +80,7 @@ pub(crate) struct ClusterActor {
     health: Arc<health::Health>,
     scheduler: Scheduler,
     /// The locks of jobs that wait for a running slot again.
-    grants: BTreeMap<JobId, (lock_actor::Answer, LocksGranted)>,
+    grants: BTreeMap<JobId, (locks::Answer, LocksGranted)>,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     untold: BTreeSet<JobId>,
     /// Jobs of which nobody was told when that was looked at last.
@@ -146,7 +147,7 @@ impl ClusterActor {
     pub(crate) fn job_unblocked(
         &mut self,
         job: JobId,
-        answer: lock_actor::Answer,
+        answer: locks::Answer,
         granted: LocksGranted,
         ctx: &mut Context<Self>,
     ) {

@@ -4,13 +4,16 @@
 //! the lock actor, the nodes, the log. Spawned by the cluster actor. When it fails it is made
 //! again: the job is placed anew, which voids what the failed one had proposed, and resumed from
 //! the log. Where another node carries the job out, the machine is there, in an actor of the same
-//! kind that the host of jobs has spawned ([`crate::hosting`]), and this one is the master's part.
+//! kind that the host of jobs has spawned ([`crate::job::hosting`]), and this one is the master's part.
 
-mod away;
-mod haste;
+mod call_output;
+pub(crate) mod expected;
+mod expedite;
+pub mod hosting;
+mod master_handle;
 mod nodes;
-mod remarks;
-mod side;
+mod remote;
+pub(crate) mod secrets;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -35,14 +38,14 @@ use gantry_runtime::{Actor, Context, Handler, LocalRef, Protocol, Reply};
 use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
 
+use self::master_handle::Side;
 use self::nodes::{call_node, gather_more, is_off};
 pub(crate) use self::nodes::{connected, gather_also, gather_facts};
-use self::side::Side;
-use crate::cluster_actor::ClusterActor;
+use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
-use crate::expected::check_expected;
-use crate::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placement, TellHosted};
-use crate::lock_actor::LockActor;
+use crate::job::expected::check_expected;
+use crate::job::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placement, TellHosted};
+use crate::locks::LockActor;
 use crate::requests::await_holder;
 
 /// Longest wait for locks. A job that has waited a week is forgotten by its owner; ending it frees
@@ -285,7 +288,7 @@ impl JobActor {
             JobEffect::AwaitMasterIp => {
                 let context = self.context.clone();
                 let changed =
-                    async move { crate::duties::master_ip::await_master_ip(&context).await };
+                    async move { crate::reconcilers::master_ip::await_master_ip(&context).await };
                 self.follow(changed, ctx);
             }
             JobEffect::Waits(what) => self.tell(JobNews::Waits(what)),
@@ -516,7 +519,7 @@ impl Actor for JobActor {
             }
             Side::Host(Hosted { revision, .. }) => {
                 let context = self.context.clone();
-                let caught_up = async move { side::catch_up(&context, revision).await };
+                let caught_up = async move { master_handle::catch_up(&context, revision).await };
                 ctx.spawn_then(caught_up, |actor, caught_up, ctx| match caught_up {
                     Ok(()) => actor.begin(ctx),
                     Err(fault) => actor.give_back(fault, ctx),

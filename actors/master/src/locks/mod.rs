@@ -4,6 +4,8 @@
 //! what is held with effect is in the log, and a new leader restores it from there before it grants
 //! anything. When it fails, it is restored the same way, and jobs that waited ask again.
 
+pub(crate) mod waits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +20,9 @@ use gantry_model::messages::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLock
 use gantry_runtime::{Actor, Clock, Context, Handler, LocalRef, Protocol, Reply};
 use tokio::time::Instant;
 
-use crate::cluster_actor::ClusterActor;
+use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
-use crate::lock_waits::LockWaits;
+use crate::locks::waits::LockWaits;
 
 /// The interval of the search for convoys, and for ended jobs whose release met a full mailbox.
 /// Each search visits all jobs that wait; a convoy lasts for up to two intervals.

@@ -1,4 +1,4 @@
-//! The master's part of a job that another node carries out: see [`crate::hosting`].
+//! The master's part of a job that another node carries out: see [`crate::job::hosting`].
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use gantry_runtime::{AskOptions, Context, Handler, Reply};
 use gantry_wire::{SpanId, TraceContext};
 
 use super::{JobActor, Side};
-use crate::hosting::{
+use crate::job::hosting::{
     AcquireHosted, CommitHosted, HostJob, HostedLocks, TellHosted, TouchHosted, job_host_path,
 };
 

@@ -12,8 +12,8 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 use crate::context::MasterContext;
-use crate::data_key::{open_private, seal_private};
-use crate::secrets;
+use crate::job::secrets;
+use crate::keys::data_key::{open_private, seal_private};
 
 impl Handler<QueryHoldings> for ClusterActor {
     fn handle(

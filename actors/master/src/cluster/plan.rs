@@ -20,10 +20,10 @@ use gantry_store::Snapshot;
 use tokio::time::Instant;
 
 use super::ClusterActor;
-use super::questions::{Turn, is_looker};
+use super::query_pool::{Turn, is_looker};
 use super::submit::{check, complete_names};
 use crate::context::MasterContext;
-use crate::job_actor::{gather_also, gather_facts};
+use crate::job::{gather_also, gather_facts};
 
 /// Most stages in which an opcode asks for locks. The longest has three; a unit that never names
 /// the last one is a bug.

@@ -5,8 +5,8 @@
 
 mod archive;
 mod fencing;
-pub(crate) mod holders;
 pub(crate) mod master_ip;
+pub(crate) mod membership;
 mod node_health;
 
 use gantry_model::ids::NodeUuid;
@@ -33,7 +33,7 @@ pub(crate) fn start_all(
     ends: &watch::Sender<bool>,
 ) {
     start(context, ends, master_ip::Keeper { context: context.clone(), former });
-    start(context, ends, holders::Keeper::new(context.clone()));
+    start(context, ends, membership::Keeper::new(context.clone()));
     start(context, ends, fencing::Keeper::new(context.clone()));
     start(context, ends, archive::Archiver(context.clone()));
     start(context, ends, node_health::Keeper(context.clone()));
