@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use gantry_commands::machine::DEFAULT_PORT;
+use gantry_framework::machine::DEFAULT_PORT;
 use gantry_host::{MovingAddress, RealRunner};
 use gantry_model::config::{ClusterSettings, MasterIpChoice, MasterIpSettings, host_of};
 use gantry_model::names::ClusterName;

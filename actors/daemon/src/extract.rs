@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use gantry_backup::{Archive, BackupError, Reader};
-use gantry_commands::machine::{ExtractArgs, Extraction, MachineError, MachineErrorKind};
+use gantry_framework::machine::{ExtractArgs, Extraction, MachineError, MachineErrorKind};
 use gantry_host::nbd::{self, Export};
 use gantry_host::{Command, CommandError, CommandRunner as _, RealRunner};
 use gantry_model::config::backups::BackupId;

@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use gantry_client::Client;
-use gantry_commands::machine::{MachineError, MachineErrorKind};
-use gantry_commands::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs, propose_moves};
+use gantry_framework::machine::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs};
+use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::{GatewayError, OidcOptions, Options};
+use gantry_htools::propose_moves;
 use gantry_link::identity::lifetime_of;
 use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;

@@ -57,7 +57,7 @@ pub struct LocalGroups {
 
 impl Default for LocalGroups {
     fn default() -> Self {
-        let [admin, reader, console] = gantry_commands::tools::GROUPS.map(str::to_owned);
+        let [admin, reader, console] = gantry_wire::LOCAL_GROUPS.map(str::to_owned);
         Self { admin, reader, console }
     }
 }
@@ -125,7 +125,7 @@ pub(crate) async fn listen(
 
 /// Makes commands wait for the socket while the returned file is open. Without it they try the
 /// network, so a failure here is no reason to stop.
-pub(crate) fn announce(state_dir: &StateDir) -> Option<File> {
+pub fn announce(state_dir: &StateDir) -> Option<File> {
     state_dir.load_node().ok()??;
     let path = state_dir.path().join(gantry_client::SERVING_FILE);
     let file = File::options().create(true).append(true).read(true).mode(MODE_OWNER).open(path);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_commands::machine::{
+use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
     Initialised, JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind,
 };

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use gantry_commands::machine::DEFAULT_PORT;
+use gantry_framework::machine::DEFAULT_PORT;
 use gantry_model::names::NodeName;
 
 use crate::error::DaemonError;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
-use gantry_commands::machine::{MachineError, MachineErrorKind};
-use gantry_commands::tools::{
+use gantry_engine::state::{ClusterState, STATE_LEVELS};
+use gantry_framework::machine::tools::{
     Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
 };
-use gantry_engine::state::{ClusterState, STATE_LEVELS};
+use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::UserChange;
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
 use gantry_link::identity::IdentityDir;

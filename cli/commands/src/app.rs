@@ -2,39 +2,39 @@
 
 use std::ffi::OsString;
 
+use crate::arity::wrong_arguments;
+use crate::usage_list::usage_list;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, Subcommand};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::io::Io;
+use gantry_framework::options::GlobalArgs;
+use gantry_framework::parse::words::split_words;
+use gantry_framework::program::{GANTRY, Program};
+use gantry_htools::{PlacementCommand, as_clap_reads_it, completions};
 
-use crate::arity::wrong_arguments;
 use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
-use crate::context::Context;
 use crate::debug::DebugCommand;
-use crate::error::CommandError;
 use crate::filter::FilterCommand;
 use crate::gateway::GatewayCommand;
 use crate::group::GroupCommand;
 use crate::image::ImageCommand;
 use crate::instance::InstanceCommand;
-use crate::io::Io;
 use crate::job::JobCommand;
 use crate::local::LocalCommand;
 use crate::lvmstrap::LvmstrapCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
-use crate::options::GlobalArgs;
 use crate::os::OsCommand;
 use crate::ovf::OvfCommand;
-use crate::parse::words::split_words;
-use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
-use crate::program::{GANTRY, Program};
 use crate::state::StateCommand;
 use crate::storage::StorageCommand;
 use crate::top::{
     complete, completion, daemon, demo, doctor, history, install, join, monitor, simulate,
     uninstall,
 };
-use crate::usage_list::usage_list;
 
 /// The noun of the placement tools.
 const PLACEMENT: &str = "placement";

@@ -4,17 +4,16 @@
 //! Ganeti's option parser looks at the form of options only, and ends with 2 where it does not like
 //! one. Arguments are counted and read by the command itself, and so is what stands in lists such
 //! as `0:size=1G`; it then ends with 1 (C200). This makes the same difference where one parser does
-//! both. Used by [`crate::app`] and nothing else.
+//! both. Used by [`gantry_commands::app`] and nothing else.
 
 use std::error::Error as _;
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{ArgAction, Command};
+use gantry_framework::error::text::{fault_text, wrong_input, wrong_name};
+use gantry_framework::parse::{NoticedBy, ParseError};
 use gantry_model::errors::{Fault, FaultCode};
-
-use crate::error_text::{fault_text, wrong_input, wrong_name};
-use crate::parse::{NoticedBy, ParseError};
 
 /// What is wrong with the arguments, in Ganeti's words and with the usage; nothing if it is an
 /// option that is wrong.
@@ -162,9 +161,10 @@ fn takes_next(root: &Command, word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::app::command_of;
-    use crate::program::Program;
+    use gantry_framework::program::Program;
+
+    use super::*;
 
     // covers: C200
     #[test]

@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
 pub(crate) use gantry_ovf::OvfCommand;
 use gantry_ovf::{Event, OvfError};
 use gantry_wire::ErrorChain;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<(), CommandError> {
     let state_dir = ctx.state_dir();

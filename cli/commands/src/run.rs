@@ -4,26 +4,21 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use gantry_framework::command_log::CommandLog;
+use gantry_framework::context::{Connect, Context, GOODBYE_GRACE};
+use gantry_framework::error::text::{error_lines, failure_lines, shortened};
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::exit_code::ExitCode;
+use gantry_framework::io::Io;
+use gantry_framework::machine::Machine;
+use gantry_framework::output::json::fault_document;
+use gantry_framework::program::Program;
+use gantry_framework::suggest::suggest_names;
 use serde_json::{Value, json};
 
 use crate::app::{Invocation, NoCommand, parse};
-use crate::command_log::CommandLog;
-use crate::context::{Connect, Context};
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::error_text::{error_lines, failure_lines, shortened};
-use crate::exit_code::ExitCode;
-use crate::io::Io;
-use crate::machine::Machine;
-use crate::output::json::fault_document;
-use crate::program::Program;
-use crate::suggest::suggest_names;
-
-/// How long a goodbye to the daemon may take. Without it the daemon holds the connection until it
-/// is silent for long; higher delays the end of commands when the daemon is gone.
-pub(crate) const GOODBYE_GRACE: Duration = Duration::from_millis(200);
 
 /// Runs the command that `args` name; the first is the name of the program.
 pub async fn run(

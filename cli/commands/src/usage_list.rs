@@ -53,9 +53,10 @@ fn wrapped(text: &str, chars_max: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::app::command_of;
-    use crate::program::Program;
+    use gantry_framework::program::Program;
+
+    use super::*;
 
     // covers: C224
     #[test]

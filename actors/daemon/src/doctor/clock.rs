@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gantry_client::Client;
-use gantry_commands::machine::Finding;
+use gantry_framework::machine::Finding;
 use gantry_host::Command;
 use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
@@ -134,7 +134,7 @@ fn judge(reading: &Reading) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use gantry_commands::machine::Verdict;
+    use gantry_framework::machine::Verdict;
 
     use super::*;
 

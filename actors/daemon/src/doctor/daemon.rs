@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, LocalTransport};
-use gantry_commands::machine::Finding;
+use gantry_framework::machine::Finding;
 use gantry_link::local::{LocalClient, LocalDialError};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::{ClusterInfo, LocalGuest, QueryCluster, cluster_path};
@@ -321,7 +321,7 @@ pub(super) async fn port(subject: &Subject) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use gantry_commands::machine::Verdict;
+    use gantry_framework::machine::Verdict;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
 
-use gantry_commands::machine::{Finding, Verdict};
+use gantry_framework::machine::{Finding, Verdict};
 
 use super::programs::QEMU;
 use super::{Subject, ok, warning};

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use gantry_commands::machine::Finding;
+use gantry_framework::machine::Finding;
 use gantry_host::DiskSpace;
 use gantry_model::config::Cluster;
 use gantry_storage::{AllowedPaths, LvmStorage, SharedMark, Storage as _};
@@ -225,7 +225,7 @@ pub(super) fn node_with_files_in(dir: &str) -> crate::state_dir::NodeFile {
 
 #[cfg(test)]
 mod tests {
-    use gantry_commands::machine::Verdict;
+    use gantry_framework::machine::Verdict;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Limits: of the daemon if it runs, otherwise of this process, which has those of a daemon that is
 //! started the same way.
 
-use gantry_commands::machine::Finding;
+use gantry_framework::machine::Finding;
 use gantry_host::{ProcessError, ProcessLimits, limits_of};
 use gantry_wire::ErrorChain;
 
@@ -74,7 +74,7 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
-    use gantry_commands::machine::Verdict;
+    use gantry_framework::machine::Verdict;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_commands::machine::{Finding, Verdict};
+use gantry_framework::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
 use gantry_hv::kvm::{TrialError, try_kvm};
 use gantry_model::config::DiskTemplate;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_commands::machine::Finding;
+use gantry_framework::machine::Finding;
 use gantry_host::{Command, CommandError};
 use gantry_wire::ErrorChain;
 

@@ -1,8 +1,8 @@
 //! Why an instance stays down, and what to change. The texts name no instance, so that those with
 //! the same obstacle are listed together.
 
-use gantry_commands::tools::{Obstacle, Scenario};
 use gantry_engine::state::ClusterState;
+use gantry_framework::machine::tools::{Obstacle, Scenario};
 use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::OpCode;

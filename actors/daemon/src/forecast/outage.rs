@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gantry_commands::tools::{Forecast, Scenario, Stopped};
 use gantry_engine::state::ClusterState;
+use gantry_framework::machine::tools::{Forecast, Scenario, Stopped};
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_commands::tools::Scenario;
 use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LEVEL};
+use gantry_framework::machine::tools::Scenario;
 use gantry_link::sim::SimConfig;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::{

@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::listing::rows::{Column, column, show_usual_rows_in};
+use gantry_framework::options::{ListArgs, OpOptions, UnitsArgs};
 use gantry_model::config::backups::BackupInfo;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupCatalog;
@@ -11,12 +16,7 @@ use gantry_model::units::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{ListArgs, OpOptions, UnitsArgs};
 use crate::repository::RepositoryArg;
-use crate::rows::{Column, column, show_usual_rows_in};
 
 /// List the latest backup of each instance, or all backups of one
 ///

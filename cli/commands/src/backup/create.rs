@@ -2,14 +2,14 @@
 
 use std::slice::from_ref;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::full_names;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupCreate;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::full_names;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 use crate::repository::RepositoryArg;
 
 /// Back up an instance to a repository, without stopping it

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::machine::{ExtractArgs, Extraction};
+use gantry_framework::options::OpOptions;
 use gantry_model::config::backups::{BackupId, KEY, Place, Repository};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::RepositoryQuery;
 use serde_json::json;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::machine::{ExtractArgs, Extraction};
-use crate::options::OpOptions;
 use crate::repository::{RepositoryArg, read_secret, s3_secrets};
 
 /// Get a file or a directory out of a backup, or list what it contains

@@ -1,14 +1,14 @@
 //! `gantry backup forget`
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupPrune;
 
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 use crate::repository::RepositoryArg;
 
 /// Remove certain backups, and free their space

@@ -1,10 +1,10 @@
 //! `gantry backup import` (C4)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{CreateMode, InstanceCreate};
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::instance::NewInstanceArgs;
 
 /// Create an instance from an export of Gantry or Ganeti

@@ -1,14 +1,13 @@
 //! `gantry backup list` (C1)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::listing::rows::{Column, column, show_rows_in};
+use gantry_framework::options::{ListArgs, OpOptions, UnitsArgs};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::query::{Cell, FieldKind, Resource};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{ListArgs, OpOptions, UnitsArgs};
-use crate::rows::{Column, column, show_rows_in};
 
 /// List the exports on all nodes
 ///

@@ -1,12 +1,11 @@
 //! `gantry backup list-fields` (C2)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::options::{FieldsArgs, ListArgs};
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::{FieldsArgs, ListArgs};
-use crate::rows::{Column, column, show_rows};
 
 /// List the fields available for exports
 ///

@@ -15,8 +15,8 @@ mod restore;
 mod restore_disks;
 mod verify;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on backups and exports.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -7,6 +7,20 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use gantry_client::View;
+use gantry_framework::confirm::ask;
+use gantry_framework::context::{Context, Destination};
+use gantry_framework::error::CommandError;
+use gantry_framework::full_names;
+use gantry_framework::jobs::{JobEnd, run_job};
+use gantry_framework::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
+use gantry_framework::parse::arguments::{
+    KeyValuesArgument, address_argument, key_values_argument,
+};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
+use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::exports::{HANDSHAKE, SECRET};
 use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{AdminState, Cluster, DiskTemplate};
@@ -22,19 +36,7 @@ use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::confirm::ask;
-use crate::context::{Context, Destination};
-use crate::error::CommandError;
-use crate::full_names;
 use crate::instance::{default_template, os_parameters, private_changes};
-use crate::jobs::{JobEnd, run_job};
-use crate::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
-use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
-use crate::parse::duration::parse_duration;
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::parse::nic::{NicOption, collect_nics, parse_nic};
-use crate::parse::params::{backend_overrides, hypervisor_overrides};
-use crate::parse::template::parse_template;
 
 /// Move instances to another cluster
 ///

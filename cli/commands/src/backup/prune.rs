@@ -1,12 +1,12 @@
 //! `gantry backup prune`
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::BackupPrune;
 
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 use crate::repository::RepositoryArg;
 
 /// Remove the backups that have expired, and free their space

@@ -1,11 +1,11 @@
 //! `gantry backup restore`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{CreateMode, InstanceCreate};
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::instance::NewInstanceArgs;
 use crate::repository::RepositoryArg;
 

@@ -2,16 +2,16 @@
 
 use std::slice::from_ref;
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::full_names;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupRestoreDisks;
 
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::full_names;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 use crate::repository::RepositoryArg;
 
 /// Overwrite disks of a stopped instance with those of a backup

@@ -1,13 +1,13 @@
 //! `gantry backup verify`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupVerify;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 use crate::repository::RepositoryArg;
 
 /// Read backups completely, and fail if one could not be restored

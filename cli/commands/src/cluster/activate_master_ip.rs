@@ -1,11 +1,10 @@
 //! `gantry cluster activate-master-ip` (C29)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::ClusterActivateMasterIp;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Activate the master IP address
 ///

@@ -1,10 +1,10 @@
 //! What is said of allocators when a cluster is made or changed (C6, C26).
 
-use crate::error::CommandError;
-use crate::options::{ALLOCATOR_NAME, is_allocator};
-use crate::parse::ParseError;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::plain_params::{Plain, text_of};
+use gantry_framework::error::CommandError;
+use gantry_framework::inherited_params::{Plain, text_of};
+use gantry_framework::options::{ALLOCATOR_NAME, is_allocator};
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Who chooses nodes that nobody names.
 #[derive(Clone, Debug, clap::Args)]

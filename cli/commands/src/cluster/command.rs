@@ -1,14 +1,13 @@
 //! `gantry cluster command` (C18)
 
 use futures_util::StreamExt as _;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::target_nodes::{NodesArgs, RULE, all_done, show_output, why_not};
 use gantry_model::messages::RunShell;
 use gantry_model::units::Millis;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::duration::parse_duration;
-use crate::reached::{NodesArgs, RULE, all_done, show_output, why_not};
 
 /// Run a shell command on all nodes
 ///

@@ -3,11 +3,10 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::target_nodes::{NodesArgs, all_done, why_not};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::reached::{NodesArgs, all_done, why_not};
 
 /// Largest file. It is read at once, so that all nodes get the same content; higher needs more
 /// memory on this machine.

@@ -1,12 +1,11 @@
 //! `gantry cluster deactivate-master-ip` (C30)
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::ClusterDeactivateMasterIp;
-
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Deactivate the master IP address
 ///

@@ -1,12 +1,11 @@
 //! `gantry cluster destroy` (C7)
 
 use gantry_client::LocalTransport;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::ClusterDestroy;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Destroy the cluster
 ///

@@ -3,6 +3,12 @@
 use std::time::Duration;
 
 use gantry_client::{Client, View};
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::{run_many, run_one, run_query};
+use gantry_framework::options::{HeaderArgs, OpOptions, SubmitArgs};
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::config::AdminState;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::oob::OobAction;
@@ -14,13 +20,7 @@ use gantry_model::units::{MiB, Millis};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::{run_many, run_one, run_query};
 use crate::node::{power_delay, show_power};
-use crate::options::{HeaderArgs, OpOptions, SubmitArgs};
-use crate::parse::duration::parse_duration;
 
 /// How long the watcher leaves the stopped instances alone: longer than an outage lasts. Nobody
 /// can type this time, so it also tells that the pause is ours.
@@ -242,7 +242,7 @@ async fn on(
         }
     }
     end_pause(ctx, client, nodes).await?;
-    let late = crate::reached::all_done(&waiting, "no answer from");
+    let late = gantry_framework::target_nodes::all_done(&waiting, "no answer from");
     switched.and(started).and(late)
 }
 

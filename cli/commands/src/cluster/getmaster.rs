@@ -1,9 +1,8 @@
 //! `gantry cluster getmaster` (C16)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Print the name of the master node
 ///

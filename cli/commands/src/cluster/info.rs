@@ -5,6 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::options::RomanArgs;
+use gantry_framework::output::info::Info;
 use gantry_model::config::{
     COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, DetachedDisk, DiskTemplate,
     InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
@@ -15,12 +20,6 @@ use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::RomanArgs;
-use crate::output::info::Info;
-use crate::past::AtArgs;
 
 /// Show the configuration of the cluster
 ///

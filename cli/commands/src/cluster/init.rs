@@ -5,6 +5,19 @@ pub(super) mod settings;
 
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::InitArgs;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::arguments::{
+    KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
+};
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::parse::nic::nic_overrides;
+use gantry_framework::parse::params::{
+    ParamsError, backend_overrides, hypervisor, hypervisor_overrides,
+};
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::{DiskTemplate, NicOverrides, NicParams};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
@@ -12,18 +25,7 @@ use serde_json::json;
 
 use self::policy::PolicyArgs;
 use self::settings::SettingsArgs;
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::installation::unit::print_start_hint;
-use crate::machine::InitArgs;
-use crate::parse::ParseError;
-use crate::parse::arguments::{
-    KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
-};
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::parse::nic::nic_overrides;
-use crate::parse::params::{ParamsError, backend_overrides, hypervisor, hypervisor_overrides};
-use crate::parse::template::parse_template;
 
 /// Create a cluster with this machine as its first node
 ///
@@ -213,8 +215,9 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
 
 #[cfg(test)]
 mod tests {
+    use gantry_framework::parse::keyval::parse_key_values;
+
     use super::*;
-    use crate::parse::keyval::parse_key_values;
 
     #[test]
     fn addresses_have_a_host_and_a_port() {

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_wire::Role;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// What the holder may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

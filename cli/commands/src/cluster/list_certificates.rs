@@ -1,13 +1,12 @@
 //! `gantry cluster list-certificates`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_usual_rows};
+use gantry_framework::options::ListArgs;
 use gantry_model::messages::CertificateRow;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::rows::{Column, column, show_usual_rows};
 
 const COLUMNS: &[Column<CertificateRow>] = &[
     column!("id", "ID", Text, |row| Cell::Value(json!(row.id))),

@@ -1,15 +1,15 @@
 //! `gantry cluster maintain`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
 use super::rolling::{Guests, Step, Work, abort, roll};
 use super::verify::code_argument;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::duration::parse_duration;
-use crate::reached::NodesArgs;
 
 /// Run a command on nodes, each while it is out of service
 ///

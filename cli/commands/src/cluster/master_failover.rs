@@ -1,11 +1,10 @@
 //! `gantry cluster master-failover` (C13, P81)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::names::NodeName;
 use gantry_model::query::Resource;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Make another node the master
 ///

@@ -1,11 +1,10 @@
 //! What `init` and `modify` take of the address of the master (C6, C26, P63).
 
+use gantry_framework::options::Choice;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::number::whole_number;
 use gantry_model::config::MasterIpChoice;
 use gantry_model::params::is_interface;
-
-use crate::options::Choice;
-use crate::parse::ParseError;
-use crate::parse::number::whole_number;
 
 /// How the address is set up; what it is, each command says itself.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,10 +1,9 @@
 //! `gantry cluster master-ping` (C14)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::messages::ClusterInfo;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Check whether the master answers
 ///

@@ -35,12 +35,11 @@ mod verify_disks;
 mod version;
 mod watcher;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 pub(crate) use info::{PolicyPart, policy_rows};
 pub(crate) use init::policy::GroupPolicyArgs;
 pub(crate) use show_ispecs_cmd::bounds_option;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Commands on the cluster itself.
 #[derive(Clone, Debug, clap::Subcommand)]

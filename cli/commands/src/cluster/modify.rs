@@ -1,5 +1,14 @@
 //! `gantry cluster modify` (C26)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Choice, JobArgs};
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
+use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use gantry_framework::parse::nic::nic_overrides;
+use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::config::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
@@ -9,15 +18,6 @@ use super::init::policy::PolicyChangeArgs;
 use super::init::pool_size_argument;
 use super::init::settings::SettingChangeArgs;
 use super::master_ip::{MasterIpArgs, master_ip_argument};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_one;
-use crate::options::{Choice, JobArgs};
-use crate::parse::ParseError;
-use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
-use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use crate::parse::nic::nic_overrides;
-use crate::parse::params::{backend_overrides, hypervisor_overrides};
 
 /// Change the settings of the cluster
 ///
@@ -150,7 +150,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let may_submit = op.instance_communication_network.is_some();
     let request = ctx.request(op, &args.job.op());
     match may_submit {
-        true => crate::jobs::run_with_follow_ups(ctx, request, args.job.submit).await,
+        true => gantry_framework::jobs::run_with_follow_ups(ctx, request, args.job.submit).await,
         false => run_one(ctx, request, args.job.submit).await.map(drop),
     }
 }

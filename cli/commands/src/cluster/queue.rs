@@ -1,10 +1,9 @@
 //! `gantry cluster queue` (C24)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::messages::ChangeQueue;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// What is wanted, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -1,11 +1,10 @@
 //! `gantry cluster redist-conf` (C9)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{JobArgs, SubmitArgs};
 use gantry_model::opcodes::ClusterRedistConf;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{JobArgs, SubmitArgs};
 
 /// Run the hooks for a changed configuration
 ///

@@ -1,12 +1,11 @@
 //! `gantry cluster rename`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::ClusterName;
 use gantry_model::opcodes::ClusterRename;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Rename the cluster
 ///

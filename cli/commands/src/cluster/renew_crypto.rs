@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::ClusterRenewCrypto;
 
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::gateway::keys::KeyArgs;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Replace the cluster's certificates
 ///

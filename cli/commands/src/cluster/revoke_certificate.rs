@@ -1,10 +1,9 @@
 //! `gantry cluster revoke-certificate`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
 use uuid::Uuid;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Revoke a certificate created with issue-certificate
 ///

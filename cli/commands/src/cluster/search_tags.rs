@@ -1,10 +1,9 @@
 //! `gantry cluster search-tags` (C23)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::query::Pattern;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Search the tags of all objects
 ///

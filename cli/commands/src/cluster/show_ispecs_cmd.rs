@@ -1,10 +1,9 @@
 //! `gantry cluster show-ispecs-cmd`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::config::{InstanceSpec, SpecBounds};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Print a command that creates a cluster with the same instance sizes in its policy
 ///

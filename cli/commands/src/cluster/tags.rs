@@ -1,9 +1,9 @@
 //! `gantry cluster add-tags`, `remove-tags`, `list-tags` (C20, C21, C22)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::tags::TagObject;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::tags::{self, TagsArgs};
 
 /// Add tags to the cluster

@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::target_nodes::NodesArgs;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 
 use super::rolling::{Guests, Step, Work, roll};
 use super::verify::code_argument;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::duration::parse_duration;
-use crate::reached::NodesArgs;
 
 /// Largest program. It is in memory; a build with debugging information has a few hundred MiB.
 const PROGRAM_BYTES_MAX: u64 = 1 << 30;

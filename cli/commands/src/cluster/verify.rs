@@ -1,16 +1,15 @@
 //! `gantry cluster verify` (C10)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{Place, follow, run_one};
+use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
+use gantry_framework::output::time::format_log_time;
 use gantry_model::jobs::follow_ups;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerify, ClusterVerifyGroup, OpRequest, Operation};
 use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::{Place, follow, run_one};
-use crate::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
-use crate::output::time::format_log_time;
 
 /// Check the health of the cluster
 ///

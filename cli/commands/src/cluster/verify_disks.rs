@@ -1,13 +1,13 @@
 //! `gantry cluster verify-disks` (C11, V57)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_many;
+use gantry_framework::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerifyDisks, GroupVerifyDisks, InstanceActivateDisks};
 
 use super::verify::{outcome, run_for_groups};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_many;
-use crate::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 
 /// Look for missing disks, and reconnect replicas
 ///

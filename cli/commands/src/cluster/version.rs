@@ -9,10 +9,9 @@
 //! - OS api version, export interface: 0 as long as there are no OS scripts and no exports;
 //! - VCS version: what the build was told in `GANTRY_VCS_VERSION`, and otherwise the release.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Print the versions of the master's daemon
 ///

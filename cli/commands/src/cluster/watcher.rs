@@ -1,12 +1,11 @@
 //! `gantry cluster watcher` (C25, S175)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::output::time::format_log_time;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::units::{Millis, Timestamp};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::time::format_log_time;
-use crate::parse::duration::parse_duration;
 
 /// What is wanted, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

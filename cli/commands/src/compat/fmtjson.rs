@@ -1,10 +1,9 @@
 //! `gantry debug fmtjson`, `fmtjson` (C263)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// More than the configuration of the largest cluster. Longer input is cut off, and so refused.
 const INPUT_BYTES_MAX: u64 = 256 << 20;

@@ -4,15 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::{Machine, MachineError};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::words::shell_word;
 use gantry_model::units::Millis;
 use gantry_wire::ErrorChain;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::machine::{Machine, MachineError};
-use crate::parse::duration::parse_duration;
-use crate::parse::words::shell_word;
 
 /// Run a command or a script on many machines, over ssh
 ///

@@ -1,16 +1,16 @@
 //! `gantry gateway test-confd`, `confd-client` (C260)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::tools::Confd;
+use gantry_framework::output::python::python_str;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::gateway::confd::{
     CANDIDATE_ADDRESSES, ConfdArgs, INSTANCE_ADDRESSES, MASTER, NODE_ADDRESSES, NODE_OF_ADDRESS,
     NODE_ROLE, PING, ask,
 };
-use crate::output::python::python_str;
-use crate::tools::Confd;
 
 /// Items of a list that are printed. `--json` has all.
 const SHOWN_MAX: usize = 5;

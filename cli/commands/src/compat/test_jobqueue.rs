@@ -1,16 +1,15 @@
 //! `gantry debug test-jobqueue` (C36)
 
 use gantry_client::Client;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::{JobEnd, Place, follow};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::{Dependency, OpRequest, TestDelay, TestJqueue};
 use gantry_model::units::Millis;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::{JobEnd, Place, follow};
 
 /// The number of short pauses in the job that another one waits for. It is canceled between two of
 /// them, long before its end.

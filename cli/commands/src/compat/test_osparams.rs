@@ -1,14 +1,14 @@
 //! `gantry debug test-osparams` (C37)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::params::PrivateParams;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::instance::os_parameters;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Run a job with secret OS parameters, to check that they are not shown
 ///

@@ -1,13 +1,12 @@
 //! `gantry debug wconfd` (C39). The master does the work of Ganeti's daemon of that name.
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::locks::LockMode;
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Ask the master what Ganeti's wconfd is asked
 ///

@@ -1,13 +1,12 @@
 //! `gantry debug actors`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::options::ListArgs;
 use gantry_model::messages::{ActorRow, StallRow};
 use gantry_model::query::{Cell, FieldKind, Resource};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::rows::{Column, column, show_rows};
 
 const COLUMNS: &[Column<ActorRow>] = &[
     column!("node", "Node", Text, |row| Cell::Value(json!(row.node))),

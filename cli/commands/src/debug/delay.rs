@@ -1,16 +1,15 @@
 //! `gantry debug delay` (C33)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::duration::parse_seconds;
+use gantry_framework::parse::number::whole_number;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::TestDelay;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
-use crate::parse::duration::parse_seconds;
-use crate::parse::number::whole_number;
 
 /// Run a job that only waits
 ///

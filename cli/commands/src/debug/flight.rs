@@ -1,15 +1,15 @@
 //! `gantry debug flight`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::options::ListArgs;
+use gantry_framework::parse::number::whole_number;
 use gantry_model::messages::FlightRow;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
 
 use super::nodes::ask_nodes;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::parse::number::whole_number;
-use crate::rows::{Column, column, show_rows};
 
 /// A turn, with the name of its node.
 type Row = (String, FlightRow);

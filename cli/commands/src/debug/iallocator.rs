@@ -1,17 +1,16 @@
 //! `gantry debug iallocator` (C35)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_op;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument, size_argument};
+use gantry_framework::parse::number::whole_number;
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{DiskRequest, NicRequest, TestAllocator};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_op;
-use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
-use crate::parse::number::whole_number;
-use crate::parse::template::parse_template;
 
 /// Show what an allocator is given, or what it answers
 ///
@@ -93,7 +92,7 @@ fn nic(text: &str) -> Result<NicRequest, CommandError> {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     if !args.mode.contains("allocate") {
-        args.names = crate::full_names::instances(ctx, &args.names).await?;
+        args.names = gantry_framework::full_names::instances(ctx, &args.names).await?;
     }
     let disk = |size| DiskRequest { size, ..DiskRequest::default() };
     let op = TestAllocator {

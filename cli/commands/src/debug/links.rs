@@ -1,14 +1,14 @@
 //! `gantry debug links`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::options::ListArgs;
 use gantry_model::messages::{LinkCounts, LinkRow};
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 
 use super::nodes::ask_nodes;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::rows::{Column, column, show_rows};
 
 /// A connection, with the name of the node whose side it is.
 type Row = (String, LinkRow);

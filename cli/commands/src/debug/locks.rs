@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::{Listing, list};
+use gantry_framework::options::{ListArgs, UnitsArgs};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::filter::Wanted;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::{Listing, list};
-use crate::options::{ListArgs, UnitsArgs};
-use crate::parse::duration::parse_duration;
-use crate::parse::filter::Wanted;
 
 const DEFAULT_FIELDS: [&str; 4] = ["name", "mode", "owner", "pending"];
 

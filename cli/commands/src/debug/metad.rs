@@ -1,9 +1,8 @@
 //! `gantry debug metad` (C40). The metadata service is part of each node's daemon.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Check that the daemon with this machine's metadata service answers
 ///

@@ -11,8 +11,8 @@ mod nodes;
 mod submit_job;
 mod vcluster_setup;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands for tests and for looking inside.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -2,14 +2,13 @@
 
 use futures_util::future::join_all;
 use gantry_client::{Client, ClientError, View};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::query::Resource;
 use gantry_wire::ErrorChain;
 use serde::Deserialize;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 #[derive(Deserialize)]
 struct NamedNode {

@@ -2,16 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{Submitted, end_many};
+use gantry_framework::options::{DryRunArgs, OpOptions, Priority, SubmitArgs};
+use gantry_framework::parse::number::whole_number;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::units::Timestamp;
 use serde_json::Value;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::{Submitted, end_many};
-use crate::options::{DryRunArgs, OpOptions, Priority, SubmitArgs};
-use crate::parse::number::whole_number;
 
 /// How often opcodes and jobs can be repeated.
 const REPEATS: &str = "a whole number from 1 to 65535";

@@ -3,10 +3,9 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Start a cluster of several nodes on this machine, for tests
 ///

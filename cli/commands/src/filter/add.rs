@@ -1,13 +1,12 @@
 //! `gantry filter add` (C41)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::number::whole_number;
 use gantry_model::config::job_filters::{FilterAction, JobFilter, Predicates};
 use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::messages::ChangeQueue;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::number::whole_number;
 
 /// Add a rule that pauses, rejects or limits jobs, and print its UUID
 ///

@@ -1,11 +1,10 @@
 //! `gantry filter delete` (C46)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::ids::FilterUuid;
 use gantry_model::messages::ChangeQueue;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Remove a job filter; the jobs that it has held back start
 ///

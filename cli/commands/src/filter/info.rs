@@ -1,15 +1,14 @@
 //! `gantry filter info` (C44)
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::output::json::table_document;
+use gantry_framework::output::values::leaf;
 use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::json::table_document;
-use crate::records::leaf;
 
 /// Show job filters
 ///

@@ -1,12 +1,11 @@
 //! `gantry filter list`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::{Listing, list};
+use gantry_framework::options::{ListArgs, UnitsArgs};
+use gantry_framework::parse::filter::Wanted;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::{Listing, list};
-use crate::options::{ListArgs, UnitsArgs};
-use crate::parse::filter::Wanted;
 
 pub(super) const DEFAULT_FIELDS: [&str; 6] =
     ["uuid", "watermark", "priority", "predicates", "action", "reason_trail"];

@@ -1,11 +1,10 @@
 //! `gantry filter list-fields`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::list_fields;
+use gantry_framework::options::FieldsArgs;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::list_fields;
-use crate::options::FieldsArgs;
 
 /// List the fields available for job filters
 ///

@@ -7,8 +7,8 @@ mod list;
 mod list_fields;
 mod replace;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on job filters.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,10 +1,10 @@
 //! `gantry filter replace` (C45)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::ids::FilterUuid;
 
 use super::add::RuleArgs;
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Replace a job filter, or add one with this UUID
 ///

@@ -1,13 +1,13 @@
 //! `gantry gateway add-user`
 
 use clap::builder::NonEmptyStringValueParser;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::tools::GatewayUser;
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
 use super::DirectoryArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::tools::GatewayUser;
 
 /// In characters. The shortest one is hard to guess at the rate that the gateway allows.
 const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;

@@ -1,9 +1,8 @@
 //! `gantry gateway collect`, `mon-collector` (X187)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::config::COLLECTORS;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Print the report of one collector of the monitoring agent, as JSON
 ///

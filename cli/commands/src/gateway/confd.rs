@@ -2,12 +2,12 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::tools::Confd;
 use serde_json::Value;
 
 use super::DirectoryArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::tools::Confd;
 
 const PORT: u16 = 1814;
 

@@ -3,6 +3,11 @@
 use std::path::PathBuf;
 
 use gantry_client::{Client, ClientError, View};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::tools::GatewayKey;
+use gantry_framework::parse::words::shell_word;
+use gantry_framework::target_nodes::{NodesArgs, Reached, all_done, why_not};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::query::Resource;
@@ -10,12 +15,6 @@ use gantry_model::rpc::calls::Ran;
 use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::words::shell_word;
-use crate::reached::{NodesArgs, Reached, all_done, why_not};
-use crate::tools::GatewayKey;
 
 /// Each command only looks at a directory, or renames a file. The user waits this long for a node
 /// that is down.

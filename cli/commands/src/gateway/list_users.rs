@@ -1,14 +1,14 @@
 //! `gantry gateway list-users`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::machine::tools::ListedUser;
+use gantry_framework::options::ListArgs;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
 
 use super::DirectoryArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::rows::{Column, column, show_rows};
-use crate::tools::ListedUser;
 
 /// List the users of the remote API and the web interface
 ///

@@ -2,7 +2,7 @@
 
 mod add_user;
 mod collect;
-mod confd;
+pub(crate) mod confd;
 pub(crate) mod keys;
 mod list_users;
 mod query_config;
@@ -11,8 +11,8 @@ mod run;
 
 use std::path::PathBuf;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// The account of the service, and its directory below /var/lib.
 pub(crate) const USER: &str = "gantry-gateway";

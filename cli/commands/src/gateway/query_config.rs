@@ -1,11 +1,11 @@
 //! `gantry gateway query-config`, `query-config` (C261)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::output::python::python_str;
 use serde_json::json;
 
 use super::confd::{CONFIGURATION, ConfdArgs, why};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::python::python_str;
 
 /// Read values of the configuration from confd
 ///

@@ -1,10 +1,10 @@
 //! `gantry gateway remove-user`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
 
 use super::DirectoryArgs;
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Remove a user of the remote API and the web interface
 ///
@@ -29,7 +29,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(absent.hint("`gantry gateway list-users` shows the users"));
     }
     if !force {
-        crate::confirm::ask(ctx, &format!("Remove the user {name}?"), "Remove the user").await?;
+        gantry_framework::confirm::ask(ctx, &format!("Remove the user {name}?"), "Remove the user")
+            .await?;
     }
     ctx.machine.change_gateway_user(&directory, &name, None)?;
     ctx.set_document(json!({ "removed": name }));

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::ValueHint;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::tools::{GatewayArgs, OidcArgs};
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::address::socket_address;
 
 use super::DirectoryArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::ParseError;
-use crate::parse::address::socket_address;
-use crate::tools::{GatewayArgs, OidcArgs};
 
 const GANETI: &str = "Services for Ganeti's tools";
 const OIDC: &str = "Login through OpenID Connect";

@@ -1,13 +1,13 @@
 //! `gantry group add` (C47)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupAdd;
 
 use super::modify::SettingsArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Create a node group
 ///

@@ -1,12 +1,11 @@
 //! `gantry group assign-nodes` (C48)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::GroupAssignNodes;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Move nodes into a group
 ///

@@ -1,12 +1,11 @@
 //! `gantry group evacuate` (C54)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupEvacuate;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_with_follow_ups;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Move all instances of a group to other groups
 ///

@@ -2,6 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::output::info::{Info, parameters};
+use gantry_framework::output::values::leaf;
 use gantry_model::config::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::InheritedOverrides;
@@ -9,11 +14,6 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use crate::cluster::{PolicyPart, policy_rows};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::info::{Info, parameters};
-use crate::past::AtArgs;
-use crate::records::leaf;
 
 /// Show the configuration of node groups
 ///

@@ -1,13 +1,12 @@
 //! `gantry group list`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::listing::{Listing, list};
+use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
+use gantry_framework::parse::filter::{NamedBy, wanted};
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::{Listing, list};
-use crate::options::{FilterArgs, ListArgs, UnitsArgs};
-use crate::parse::filter::{NamedBy, wanted};
-use crate::past::AtArgs;
 
 const DEFAULT_FIELDS: [&str; 5] = ["name", "node_cnt", "pinst_cnt", "alloc_policy", "ndparams"];
 

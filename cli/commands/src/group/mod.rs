@@ -12,8 +12,8 @@ mod rename;
 mod show_ispecs_cmd;
 mod tags;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on node groups.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,16 +1,16 @@
 //! `gantry group modify` (C51)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::inherited_params::InheritedArgs;
+use gantry_framework::jobs::run_modify;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::AllocPolicy;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupSetParams;
 use gantry_model::query::Resource;
 
 use crate::cluster::GroupPolicyArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_modify;
-use crate::options::JobArgs;
-use crate::plain_params::InheritedArgs;
 
 /// Change the settings of a node group
 ///

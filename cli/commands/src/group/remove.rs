@@ -1,12 +1,11 @@
 //! `gantry group remove` (C52)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRemove;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Remove a node group that has no nodes
 ///

@@ -1,12 +1,11 @@
 //! `gantry group rename` (C53)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRename;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Rename a node group
 ///

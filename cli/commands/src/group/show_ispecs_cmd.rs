@@ -1,11 +1,11 @@
 //! `gantry group show-ispecs-cmd` (C59)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
 
 use super::info::groups;
 use crate::cluster::bounds_option;
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Print commands that create groups with the same instance sizes in their policies
 ///

@@ -1,10 +1,10 @@
 //! `gantry group add-tags`, `remove-tags`, `list-tags`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::GroupName;
 use gantry_model::tags::TagObject;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::tags::{self, TagsArgs};
 
 /// Add tags to a node group

@@ -1,14 +1,13 @@
 //! `gantry image add`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::images::file_name;
 use gantry_model::names::{ImageName, NodeName};
 use gantry_model::opcodes::ImageAdd;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Verify an image and store it in the cluster
 ///

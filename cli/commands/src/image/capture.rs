@@ -1,12 +1,11 @@
 //! `gantry image capture`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::{ImageName, InstanceName};
 use gantry_model::opcodes::ImageCapture;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Make a template: an image of the first disk of a stopped instance
 ///

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::error::CommandError;
 use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit, SSH_KEYS, USER_DATA};
-
-use crate::error::CommandError;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CloudInitArgs {

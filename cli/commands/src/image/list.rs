@@ -1,17 +1,16 @@
 //! `gantry image list`
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_usual_rows_in};
+use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_model::config::images::Image;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::query::{Cell, FieldKind, Resource};
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::{ListArgs, UnitsArgs};
-use crate::rows::{Column, column, show_usual_rows_in};
 
 /// List the images, and the nodes that have a copy
 ///

@@ -8,10 +8,9 @@ mod published;
 mod remove;
 
 pub(crate) use cloud_init::CloudInitArgs;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 pub(crate) use published::PublishedArgs;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Commands on images.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,11 +1,10 @@
 //! Debian's cloud images, which `gantry instance add` fetches when it first needs one.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::config::images::{image_of, is_download};
 use gantry_model::names::ImageName;
 use gantry_model::opcodes::ImageAdd;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 const SITE: &str = "https://cloud.debian.org/images/cloud";
 

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::error::CommandError;
+use gantry_framework::error::CommandError;
+use gantry_framework::program::{GANTRY, LINKS, Program};
+
 use crate::installation::layout::{Directory, Layout};
 use crate::installation::{manual, unit};
-use crate::program::{GANTRY, LINKS, Program};
 use crate::top::completion::{Shell, script};
 
 /// What is in a file.

@@ -6,9 +6,9 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use nix::unistd::{AccessFlags, access};
 
-use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::installation::contents::Content;
 
 /// Programs and directories.

@@ -3,10 +3,11 @@
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
-use crate::error::CommandError;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::ParseError;
+
 use crate::installation::disk::failed;
 use crate::installation::unit;
-use crate::parse::ParseError;
 
 /// The prefix of what an administrator installs by hand (FHS 4.9).
 const LOCAL: &str = "/usr/local";

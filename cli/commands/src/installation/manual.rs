@@ -2,9 +2,9 @@
 
 use clap::Command;
 use clap_mangen::Man;
+use gantry_framework::program::Program;
 
 use crate::app::command_of;
-use crate::program::Program;
 
 /// The section of the manual: commands of administrators, as with Ganeti's pages.
 const SECTION: &str = "8";

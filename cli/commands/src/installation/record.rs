@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::error::CommandError;
+use gantry_framework::error::CommandError;
+
 use crate::installation::contents::Content;
 use crate::installation::disk::{failed, put};
 use crate::installation::layout::{Directory, Layout};

@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::exit_code::ExitCode;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::exit_code::ExitCode;
 
 /// Its name.
 pub(crate) const NAME: &str = "gantry.service";

@@ -1,13 +1,12 @@
 //! `gantry instance activate-disks` (C77)
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_op;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_op;
-use crate::options::JobArgs;
 
 /// Make the disks of an instance usable on its primary node
 ///

@@ -2,6 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_job;
+use gantry_framework::options::{Allocator, Choice, JobArgs, allocator_argument, size_argument};
+use gantry_framework::output::time::format_log_time;
+use gantry_framework::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
+use gantry_framework::parse::disk::{DiskOption, collect_disks, parse_disk};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
+use gantry_framework::parse::node_pair::{NodePair, parse_node_pair};
+use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::images::image_of;
 use gantry_model::config::os::whole;
@@ -13,20 +26,7 @@ use gantry_model::units::{MiB, Millis};
 
 use super::hidden_parameters::HiddenParameters;
 use super::like::{self, Definition};
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::image::{CloudInitArgs, PublishedArgs};
-use crate::jobs::run_job;
-use crate::options::{Allocator, Choice, JobArgs, allocator_argument, size_argument};
-use crate::output::time::format_log_time;
-use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
-use crate::parse::disk::{DiskOption, collect_disks, parse_disk};
-use crate::parse::duration::parse_duration;
-use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use crate::parse::nic::{NicOption, collect_nics, parse_nic};
-use crate::parse::node_pair::{NodePair, parse_node_pair};
-use crate::parse::params::{backend_overrides, hypervisor_overrides};
-use crate::parse::template::parse_template;
 
 /// Create an instance
 ///

@@ -3,13 +3,12 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{follow_submitted, run_one};
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::{follow_submitted, run_one};
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Longest file: several times the largest batch.
 const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -59,8 +58,9 @@ fn read_sizes(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(read_sizes),
         Value::Object(fields) => {
             for (key, value) in fields {
-                let size =
-                    value.as_str().and_then(|text| crate::parse::size::parse_size(text).ok());
+                let size = value
+                    .as_str()
+                    .and_then(|text| gantry_framework::parse::size::parse_size(text).ok());
                 match (key.as_str(), size) {
                     ("size" | "memory" | "minmem" | "maxmem", Some(size)) => *value = json!(size),
                     ("disks" | "beparams", _) => read_sizes(value),

@@ -1,12 +1,11 @@
 //! `gantry instance change-group` (C81)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::InstanceChangeGroup;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_with_follow_ups;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Move an instance to another node group
 ///

@@ -4,17 +4,16 @@
 use std::collections::BTreeSet;
 
 use gantry_client::{ClientError, View};
+use gantry_framework::context::Context;
+use gantry_framework::error::text::NOTHING_SELECTED;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::parse::filter::{NamedBy, Wanted, wanted};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
 use gantry_model::tags::check_tag;
 use serde::Deserialize;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::error_text::NOTHING_SELECTED;
-use crate::parse::filter::{NamedBy, Wanted, wanted};
 
 /// Every option of the group, each of which takes back all others.
 const MODES: [&str; 10] = [

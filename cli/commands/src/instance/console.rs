@@ -1,6 +1,10 @@
 //! `gantry instance console` (C62)
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::full_names::in_words;
+use gantry_framework::output::values::Parameters;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::{InstanceName, NodeName};
@@ -10,10 +14,6 @@ use serde_json::{Value, json};
 
 use super::console_io::{End, Line, attach};
 use super::display::Display;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::full_names::in_words;
-use crate::records::Parameters;
 
 /// Connect to the console of an instance
 ///

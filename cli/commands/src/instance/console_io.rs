@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
 use tokio::io::AsyncReadExt as _;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// The key that ends a connection: Ctrl-], as in telnet and `virsh console`.
 pub(super) const ESCAPE: u8 = 0x1d;
@@ -100,7 +99,8 @@ pub(super) async fn attach(
             }
             n_read = ctx.io.stdin.read(&mut typed), if stdin_open => {
                 let n_read = n_read.map_err(|source| {
-                    use crate::error::{CommandErrorKind, Failure};
+                    use gantry_framework::error::CommandErrorKind;
+                    use gantry_framework::error::Failure;
                     let failure = Failure::Stream { action: "read the input", source };
                     CommandError::new(CommandErrorKind::Failed, failure)
                 })?;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
+use gantry_framework::output::values::Parameters;
 use gantry_model::config::{AdminState, DiskMode, DiskTemplate, NicMode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, RunEpoch, Serial};
 use gantry_model::messages::{LocalActEnd, LocalActKind};
@@ -12,8 +13,6 @@ use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::units::{MiB, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::records::Parameters;
 
 /// The configuration of an instance. Lists have one item for each secondary node, NIC or disk.
 #[derive(Deserialize)]

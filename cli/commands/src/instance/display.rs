@@ -2,12 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use gantry_framework::output::values::Parameters;
 use gantry_model::messages::OpenedDisplay;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::ParamRef;
 use serde_json::Value;
-
-use crate::records::Parameters;
 
 /// The port of VNC's display 0.
 const VNC_BASE_PORT: u16 = 5900;

@@ -2,17 +2,16 @@
 
 use std::slice::from_ref;
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::full_names;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceFailover;
 use gantry_model::units::Millis;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::full_names;
-use crate::jobs::run_one;
-use crate::options::{Allocator, JobArgs, allocator_argument};
-use crate::parse::duration::parse_duration;
 
 /// Stop an instance and start it on another node
 ///

@@ -1,13 +1,12 @@
 //! `gantry instance grow-disk` (C80)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{JobArgs, size_argument};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::units::MiB;
-
-use crate::context::Context;
-use crate::error::{CommandError, Failure};
-use crate::jobs::run_one;
-use crate::options::{JobArgs, size_argument};
 
 const MAY_HAVE_GROWN: &str = "the disk may have its new size already; to repeat this safely, give \
                               the whole size with --absolute";

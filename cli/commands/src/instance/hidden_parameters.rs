@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_model::params::PrivateParams;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::add::os_parameters;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Longest file of parameters: more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -2,6 +2,17 @@
 
 use futures_util::StreamExt;
 use gantry_client::{Client, ClientError, View as _};
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::full_names::in_words;
+use gantry_framework::history::{AtArgs, guest_event};
+use gantry_framework::options::RomanArgs;
+use gantry_framework::output::info::Info;
+use gantry_framework::output::json::table_document;
+use gantry_framework::output::python::python;
+use gantry_framework::output::time::format_time;
+use gantry_framework::output::values::{filled, or_none};
+use gantry_framework::parse::size::{Unit, format_size};
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalActEnd, LocalActKind};
@@ -14,17 +25,6 @@ use serde_json::{Value, json};
 
 use super::details::{Configuration, GuestEvent, ListedAct, LiveState};
 use super::display::Display;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::full_names::in_words;
-use crate::options::RomanArgs;
-use crate::output::info::Info;
-use crate::output::json::table_document;
-use crate::output::python::python;
-use crate::output::time::format_time;
-use crate::parse::size::{Unit, format_size};
-use crate::past::{AtArgs, guest_event};
-use crate::records::{filled, or_none};
 
 /// Show all details of instances
 ///

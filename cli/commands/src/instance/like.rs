@@ -6,6 +6,12 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::output::values::Parameters;
+use gantry_framework::parse::disk::{DiskOption, parse_disk};
+use gantry_framework::parse::keyval::{KeyValue, KeyValues};
+use gantry_framework::parse::nic::{NicOption, parse_nic};
 use gantry_model::config::images::image_of;
 use gantry_model::config::{DiskMode, DiskTemplate, NicOverrides};
 use gantry_model::names::{InstanceName, NetworkName};
@@ -15,13 +21,7 @@ use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::node::HOME_TAG;
-use crate::parse::disk::{DiskOption, parse_disk};
-use crate::parse::keyval::{KeyValue, KeyValues};
-use crate::parse::nic::{NicOption, parse_nic};
-use crate::records::Parameters;
 
 /// What is copied.
 pub(super) struct Definition {

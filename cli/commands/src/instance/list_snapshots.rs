@@ -1,18 +1,17 @@
 //! `gantry instance list-snapshots`
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::HeaderArgs;
+use gantry_framework::output::table::{Column, format_table};
+use gantry_framework::output::time::format_time;
 use gantry_model::config::Snapshot;
 use gantry_model::names::InstanceName;
 use gantry_model::query::Resource;
 use gantry_model::units::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::HeaderArgs;
-use crate::output::table::{Column, format_table};
-use crate::output::time::format_time;
 
 /// List the snapshots of instances
 ///

@@ -1,13 +1,13 @@
 //! Commands on several instances: one job each, after a question (C214, C216).
 
+use gantry_framework::confirm::confirm_listed;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_many;
+use gantry_framework::options::JobArgs;
 use gantry_model::opcodes::OpCode;
 
 use super::chosen::{Chosen, ChosenArgs, Target};
-use crate::confirm::confirm_listed;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_many;
-use crate::options::JobArgs;
 
 /// Submits one job per instance; `verb` is for the question.
 pub(crate) async fn on_each(

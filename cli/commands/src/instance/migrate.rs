@@ -2,17 +2,17 @@
 
 use std::slice::from_ref;
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::full_names;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::MigrationMode;
 
 use super::failover::one_of_both;
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::full_names;
-use crate::jobs::run_one;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Move a running instance to another node
 ///

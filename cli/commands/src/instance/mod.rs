@@ -39,11 +39,10 @@ mod tags;
 pub(crate) use add::{NewInstanceArgs, default_template, os_parameters};
 pub(crate) use console::connect;
 pub(crate) use console_io::Line;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 pub(crate) use hidden_parameters::private_changes;
 pub(crate) use modify::os_changes;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Commands on instances.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -2,6 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_modify;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::device_change::{parse_disk_change, parse_nic_change};
+use gantry_framework::parse::keyval::KeyValue;
+use gantry_framework::parse::params::{backend_changes, hypervisor_changes};
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
@@ -12,16 +22,6 @@ use gantry_model::query::Resource;
 use super::add::os_parameters;
 use super::chosen::{ChosenArgs, Target};
 use super::many::on_each;
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_modify;
-use crate::options::JobArgs;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::device_change::{parse_disk_change, parse_nic_change};
-use crate::parse::keyval::KeyValue;
-use crate::parse::params::{backend_changes, hypervisor_changes};
-use crate::parse::template::parse_template;
 
 /// Change the parameters, disks or network interfaces of instances
 ///
@@ -79,7 +79,7 @@ pub(crate) struct Args {
     os_parameters_private: Option<String>,
     /// Add or remove the interface on which the guest reaches the metadata service
     #[arg(short = 'c', long, value_name = "yes|no", hide_possible_values = true)]
-    communication: Option<crate::options::Choice>,
+    communication: Option<gantry_framework::options::Choice>,
     /// Mark a stopped instance offline, so that it cannot be started
     #[arg(long)]
     offline: bool,
@@ -111,14 +111,14 @@ pub(crate) struct Args {
     #[arg(long, hide = true, conflicts_with = "no_hotplug")]
     hotplug: bool,
     /// Memory that the running guest uses from now on, between minmem and maxmem (default unit MiB)
-    #[arg(short = 'm', long, value_name = "SIZE", value_parser = crate::parse::size::parse_size)]
+    #[arg(short = 'm', long, value_name = "SIZE", value_parser = gantry_framework::parse::size::parse_size)]
     runtime_memory: Option<gantry_model::units::MiB>,
     /// Convert the disks to this template; a KVM guest can keep running
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
     /// Provider and parameters for new or converted disks of template ext
     #[arg(short = 'e', long, value_name = "provider=NAME,KEY=VALUE,...",
-        value_parser = crate::parse::disk::parse_ext_params)]
+        value_parser = gantry_framework::parse::disk::parse_ext_params)]
     ext_params: Option<std::collections::BTreeMap<String, String>>,
     /// The secondary node for a conversion to a mirrored template
     #[arg(short = 'n', long, value_name = "NODE")]
@@ -147,7 +147,9 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
         instance_name,
         hotplug: !args.no_hotplug,
         runtime_mem: args.runtime_memory,
-        instance_communication: args.communication.map(|it| it == crate::options::Choice::Yes),
+        instance_communication: args
+            .communication
+            .map(|it| it == gantry_framework::options::Choice::Yes),
         nics: args.net,
         disks: args.disk,
         os_name: args.os_type,

@@ -1,15 +1,14 @@
 //! `gantry instance move` (C65)
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::{run_one, run_with_follow_ups};
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceMove, InstanceRelocate};
 use gantry_model::units::Millis;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::{run_one, run_with_follow_ups};
-use crate::options::JobArgs;
-use crate::parse::duration::parse_duration;
 
 /// Copy an instance and its disks to other nodes
 ///

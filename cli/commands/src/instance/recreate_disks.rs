@@ -1,13 +1,12 @@
 //! `gantry instance recreate-disks` (C79)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
+use gantry_framework::parse::disk::parse_recreated_disk;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceRecreateDisks, RecreatedDisk};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{Allocator, JobArgs, allocator_argument};
-use crate::parse::disk::parse_recreated_disk;
 
 /// Create empty disks for a stopped instance that has lost them
 ///

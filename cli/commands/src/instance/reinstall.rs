@@ -1,5 +1,10 @@
 //! `gantry instance reinstall` (C69)
 
+use gantry_framework::confirm::{confirm, select};
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::{JobArgs, Priority, PriorityArgs};
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
@@ -7,11 +12,6 @@ use super::add::os_parameters;
 use super::chosen::ChosenArgs;
 use super::hidden_parameters::HiddenParameters;
 use super::many::{confirm_all, submit_all};
-use crate::confirm::{confirm, select};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::{JobArgs, Priority, PriorityArgs};
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Reinstall instances
 ///

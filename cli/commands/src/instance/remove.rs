@@ -2,17 +2,16 @@
 
 use std::slice::from_ref;
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::full_names;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::units::Millis;
-
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::full_names;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
-use crate::parse::duration::parse_duration;
 
 /// Remove an instance and its disks
 ///

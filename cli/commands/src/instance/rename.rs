@@ -1,14 +1,14 @@
 //! `gantry instance rename` (C71)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRename;
 use gantry_model::query::Resource;
 
 use super::add::NameCheckArgs;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Rename a stopped instance
 ///

@@ -1,12 +1,11 @@
 //! `gantry instance replace-disks` (C72)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Rebuild one side of mirrored disks, or move it to another node
 ///
@@ -36,7 +35,7 @@ pub(crate) struct Args {
     iallocator: Option<Allocator>,
     /// Numbers of the disks for -p and -s; the default is all
     #[arg(long, value_name = "N,...", value_delimiter = ',',
-        value_parser = crate::parse::number::whole_number::<u32>(0, 15, "a number from 0 to 15"))]
+        value_parser = gantry_framework::parse::number::whole_number::<u32>(0, 15, "a number from 0 to 15"))]
     disks: Vec<u32>,
     /// Remove the old storage before the copy, for example because there is no room for both
     #[arg(long)]

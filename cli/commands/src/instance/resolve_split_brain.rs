@@ -1,13 +1,12 @@
 //! `gantry instance resolve-split-brain`
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceResolveSplitBrain;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Keep one of two replicas that were written independently
 ///

@@ -1,14 +1,14 @@
 //! `gantry instance revert-snapshot`
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRevertSnapshot;
 
 use super::snapshot::name_argument;
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Give the disks of a stopped instance the content of a snapshot
 ///

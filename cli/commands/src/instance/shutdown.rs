@@ -1,14 +1,14 @@
 //! `gantry instance shutdown` (C74)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 
 use super::chosen::ChosenArgs;
 use super::many::on_each;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::JobArgs;
-use crate::parse::duration::parse_duration;
 
 /// Stop instances
 ///

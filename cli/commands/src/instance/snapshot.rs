@@ -1,13 +1,12 @@
 //! `gantry instance snapshot`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_op;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::{InvalidSnapshotName, check_snapshot_name};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceTakeSnapshot;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_op;
-use crate::options::JobArgs;
 
 pub(super) fn name_argument(text: &str) -> Result<String, InvalidSnapshotName> {
     check_snapshot_name(text).map(|()| text.to_owned())

@@ -1,15 +1,15 @@
 //! `gantry instance startup` (C75)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
 use gantry_model::opcodes::{InstanceStartup, OpCode};
 use gantry_model::params::GivenParams;
 
 use super::chosen::{ChosenArgs, Target};
 use super::many::on_each;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::JobArgs;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::params::{backend_overrides, hypervisor_overrides};
 
 /// Start instances
 ///

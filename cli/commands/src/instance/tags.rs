@@ -1,10 +1,10 @@
 //! `gantry instance add-tags`, `remove-tags`, `list-tags` (C82, C83, C84)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::InstanceName;
 use gantry_model::tags::TagObject;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::tags::{self, TagsArgs};
 
 /// Add tags to an instance

@@ -1,11 +1,11 @@
 //! `gantry job archive` (C87)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::ids::JobId;
 use serde_json::json;
 
 use super::job_argument;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Archive jobs that have ended
 ///

@@ -1,12 +1,11 @@
 //! `gantry job autoarchive` (C88)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::units::Millis;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::ParseError;
-use crate::parse::duration::parse_duration;
 
 /// Archive all jobs that ended some time ago
 ///

@@ -1,10 +1,10 @@
 //! `gantry job cancel` (C89)
 
 use futures_util::FutureExt as _;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 use super::chosen::{ChosenArgs, on_chosen};
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Cancel jobs
 ///

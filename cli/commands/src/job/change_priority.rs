@@ -1,11 +1,11 @@
 //! `gantry job change-priority` (C93)
 
 use futures_util::FutureExt as _;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::Priority;
 
 use super::chosen::{ChosenArgs, on_chosen};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::Priority;
 
 /// Change the priority of jobs
 ///

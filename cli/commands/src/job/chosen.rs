@@ -4,6 +4,11 @@
 use futures_util::future::BoxFuture;
 use gantry_client::views::JobView;
 use gantry_client::{Client, ClientError, View as _};
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::{ListArgs, UnitsArgs};
+use gantry_framework::output::cells::format_answer;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
@@ -13,11 +18,6 @@ use serde_json::json;
 
 use super::list::DEFAULT_FIELDS;
 use super::{is_unknown, job_argument};
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::{ListArgs, UnitsArgs};
-use crate::output::cells::format_answer;
 
 /// The jobs meant.
 #[derive(Clone, Debug, clap::Args)]

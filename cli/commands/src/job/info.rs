@@ -3,6 +3,12 @@
 use std::collections::BTreeSet;
 
 use gantry_client::{Client, ClientError};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::progress::blocker;
+use gantry_framework::output::info::Info;
+use gantry_framework::output::json::{fault_document, log_document};
+use gantry_framework::output::time::format_time_exact;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, LogLine, OpRecord};
 use gantry_model::units::Timestamp;
@@ -10,12 +16,6 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::{is_unknown, job_argument};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::progress::blocker;
-use crate::output::info::Info;
-use crate::output::json::{fault_document, log_document};
-use crate::output::time::format_time_exact;
 
 /// Show all details of jobs
 ///

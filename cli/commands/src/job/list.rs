@@ -1,13 +1,12 @@
 //! `gantry job list` (C85)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::{Listing, list};
+use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
+use gantry_framework::parse::filter::{NamedBy, wanted};
 use gantry_model::jobs::JobStatus;
 use gantry_model::query::{Filter, FilterValue, Resource};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::{Listing, list};
-use crate::options::{FilterArgs, ListArgs, UnitsArgs};
-use crate::parse::filter::{NamedBy, wanted};
 
 pub(super) const DEFAULT_FIELDS: [&str; 3] = ["id", "status", "summary"];
 

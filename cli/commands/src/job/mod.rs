@@ -12,13 +12,12 @@ mod wait;
 mod watch;
 
 use gantry_client::ClientError;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{JobEnd, Place, failure_of, follow, is_success};
+use gantry_framework::parse::ParseError;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::{JobEnd, Place, failure_of, follow, is_success};
-use crate::parse::ParseError;
 
 /// Commands on jobs.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,10 +1,10 @@
 //! `gantry job wait` (C91)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::ids::JobId;
 
 use super::{follow_to_end, job_argument};
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Wait until a job ends, without printing its log
 ///

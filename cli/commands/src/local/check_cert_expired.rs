@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Check whether a certificate has expired
 ///

@@ -1,8 +1,9 @@
 //! `gantry local console`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+
 use super::guests::{guests, named};
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::instance::{Line, connect};
 
 /// Connect to the serial console of a guest on this machine

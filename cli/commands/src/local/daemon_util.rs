@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// The systemd unit, which stands for Ganeti's daemons other than [`OF_GATEWAY`].
 const UNIT: &str = "gantry";

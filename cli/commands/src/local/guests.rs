@@ -1,10 +1,9 @@
 //! What the node of this machine says of its guests, and finding one of them by name.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{LocalGuest, LocalGuests, MasterSeen};
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Asks the node, and with `look_for_master` whether it has one.
 ///

@@ -1,15 +1,15 @@
 //! `gantry local list`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_usual_rows};
+use gantry_framework::options::ListArgs;
 use gantry_model::messages::{LocalGuest, MasterSeen};
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
 use super::guests::guests;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::ListArgs;
-use crate::rows::{Column, column, show_usual_rows};
 
 const COLUMNS: &[Column<LocalGuest>] = &[
     column!("name", "Instance", Text, |guest| Cell::Value(json!(guest.name))),

@@ -10,8 +10,8 @@ mod stop;
 mod users_setup;
 mod watcher;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on the guests of this machine alone, for when no master can act.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,14 +1,14 @@
 //! `gantry local start`
 
+use gantry_framework::confirm::confirm_typed;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::output::time::format_time;
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{LocalGuest, LocalGuests};
 use serde_json::json;
 
 use super::guests::{TOLD_LATER, guests, named, refusal, without_master};
-use crate::confirm::confirm_typed;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::output::time::format_time;
 
 /// Start a guest on this machine without the master, with the parameters of its last start here
 ///

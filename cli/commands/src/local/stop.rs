@@ -1,12 +1,12 @@
 //! `gantry local stop`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::units::Millis;
 use serde_json::json;
 
 use super::guests::{TOLD_LATER, guests, named, without_master};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::duration::parse_duration;
 
 /// Stop a guest on this machine without the master
 ///

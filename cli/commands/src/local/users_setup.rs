@@ -1,12 +1,12 @@
 //! `gantry local users-setup`, `users-setup` (C256, S248)
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_wire::LOCAL_GROUPS;
 use serde_json::json;
 
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::gateway::USER;
-use crate::tools::GROUPS;
 
 /// Create the groups whose members may use Gantry on this machine
 ///
@@ -23,14 +23,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let groups = GROUPS.join(", ");
+    let groups = LOCAL_GROUPS.join(", ");
     let question = format!("Create the groups {groups} and the user {USER} on this machine?");
     if !args.yes_do_it && !confirm(ctx, &question, "Create them").await? {
         let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
         return Err(declined.hint("use --yes-do-it to skip the question"));
     }
     let (machine, mut created) = (ctx.machine.clone(), Vec::new());
-    for group in GROUPS {
+    for group in LOCAL_GROUPS {
         if machine.create_group(group).await? {
             created.push(group);
             ctx.say(&format!("Created the group {group}."))?;
@@ -38,7 +38,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ctx.say(&format!("The group {group} exists already."))?;
         }
     }
-    if machine.create_user(USER, GROUPS[0]).await? {
+    if machine.create_user(USER, LOCAL_GROUPS[0]).await? {
         created.push(USER);
         ctx.say(&format!("Created the user {USER}."))?;
     }

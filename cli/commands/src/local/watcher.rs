@@ -4,6 +4,11 @@ use std::path::PathBuf;
 
 use gantry_client::View;
 use gantry_client::views::{InstanceStatusView, JobView};
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind};
+use gantry_framework::jobs::{JobEnd, run_quietly};
+use gantry_framework::options::Priority;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::{GroupName, InstanceName};
@@ -14,12 +19,6 @@ use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind};
-use crate::jobs::{JobEnd, run_quietly};
-use crate::options::Priority;
-use crate::parse::duration::parse_duration;
 
 /// The source in the reason trail, by which the master counts attempts to start an instance.
 const WATCHER: &str = "gnt:watcher";

@@ -1,13 +1,12 @@
 //! `gantry lvmstrap create` (S239)
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::parse::ParseError;
 use gantry_model::config::disks::check_group_name;
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::MiB;
-
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::parse::ParseError;
 
 /// Smallest disk that is used unless it is named: what is smaller is a boot medium.
 const SIZE_MIN: MiB = MiB(1024);

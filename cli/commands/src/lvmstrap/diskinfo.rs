@@ -1,13 +1,12 @@
 //! `gantry lvmstrap diskinfo` (S238)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column, show_rows_in};
+use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::{ListArgs, UnitsArgs};
-use crate::rows::{Column, column, show_rows_in};
 
 /// List the disks of this machine and what is on them
 ///

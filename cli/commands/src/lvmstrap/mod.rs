@@ -3,8 +3,8 @@
 mod create;
 mod diskinfo;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on the disks of this machine.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,13 +1,12 @@
 //! `gantry network add` (S125)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::{Address, AddressRange, MacPrefix, Subnet};
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::NetworkAdd;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Create a network, from which interfaces get their IP addresses
 ///

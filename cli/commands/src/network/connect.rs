@@ -1,15 +1,14 @@
 //! `gantry network connect` (S127)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_job;
+use gantry_framework::options::JobArgs;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::nic::nic_overrides;
 use gantry_model::config::NicMode;
 use gantry_model::names::{GroupName, NetworkName};
 use gantry_model::opcodes::NetworkConnect;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_job;
-use crate::options::JobArgs;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::nic::nic_overrides;
 
 /// Let the instances of node groups use a network
 ///

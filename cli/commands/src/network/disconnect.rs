@@ -1,12 +1,11 @@
 //! `gantry network disconnect`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_job;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::{GroupName, NetworkName};
 use gantry_model::opcodes::NetworkDisconnect;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_job;
-use crate::options::JobArgs;
 
 /// Disconnect a network from node groups whose instances do not use it
 ///

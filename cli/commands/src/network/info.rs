@@ -3,17 +3,16 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::output::json::table_document;
+use gantry_framework::output::values::or_none;
 use gantry_model::config::{Address, AddressRange, MacPrefix, NicMode, Subnet};
 use gantry_model::ids::{NetworkUuid, Serial};
 use gantry_model::names::{GroupName, InstanceName, NetworkName};
 use gantry_model::query::Resource;
 use serde::Deserialize;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::json::table_document;
-use crate::past::AtArgs;
-use crate::records::or_none;
 
 #[derive(Deserialize)]
 struct NetworkDetails {

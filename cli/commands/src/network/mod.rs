@@ -11,8 +11,8 @@ mod remove;
 mod rename;
 mod tags;
 
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// Commands on networks.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -1,14 +1,13 @@
 //! `gantry network modify`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::{Address, AddressRange, MacPrefix, OrNone, Subnet};
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::NetworkSetParams;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Change a network
 ///

@@ -1,12 +1,11 @@
 //! `gantry network remove`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::NetworkRemove;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Remove a network that no node group is connected to
 ///

@@ -1,10 +1,10 @@
 //! `gantry network add-tags`, `remove-tags`, `list-tags`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::NetworkName;
 use gantry_model::tags::TagObject;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::tags::{self, TagsArgs};
 
 /// Add tags to a network

@@ -1,5 +1,17 @@
 //! `gantry node add` (C106): makes the token; the node itself does the rest with `gantry join`.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::inherited_params::{
+    disk_states, hypervisor_states, own_node_parameters, replication_address,
+};
+use gantry_framework::options::{Choice, Priority};
+use gantry_framework::output::time::format_time;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::suggest::nearest;
 use gantry_model::config::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
@@ -7,19 +19,6 @@ use gantry_model::messages::TokenIssue;
 use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::{Choice, Priority};
-use crate::output::time::format_time;
-use crate::parse::ParseError;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::duration::parse_duration;
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::plain_params::{
-    disk_states, hypervisor_states, own_node_parameters, replication_address,
-};
-use crate::suggest::nearest;
 
 /// Add a machine to the cluster as a node
 ///

@@ -1,16 +1,15 @@
 //! `gantry node evacuate` (C107)
 
 use gantry_client::View;
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{EvacuationMode, NodeEvacuate};
 use gantry_model::query::Resource;
 use serde::Deserialize;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_with_follow_ups;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Move all instances off a node
 ///

@@ -1,15 +1,15 @@
 //! `gantry node failover` (C108)
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_many;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceFailover, SHUTDOWN_TIMEOUT};
 use serde_json::json;
 
 use super::evacuate::primary_instances;
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_many;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Stop all instances of a node and start them on other nodes
 ///

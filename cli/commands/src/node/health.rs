@@ -1,5 +1,10 @@
 //! `gantry node health` (C124)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::options::{HeaderArgs, OpOptions, PriorityArgs};
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::OobCommand;
@@ -7,11 +12,6 @@ use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
 use super::out_of_band::show;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{HeaderArgs, OpOptions, PriorityArgs};
-use crate::parse::duration::parse_duration;
 
 /// Show the hardware health of nodes
 ///

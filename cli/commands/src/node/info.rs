@@ -1,19 +1,18 @@
 //! `gantry node info` (C110)
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::options::RomanArgs;
+use gantry_framework::output::info::Info;
+use gantry_framework::output::json::table_document;
+use gantry_framework::output::values::{Parameters, filled};
 use gantry_model::config::NodeGroup;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
 use serde::Deserialize;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::RomanArgs;
-use crate::output::info::Info;
-use crate::output::json::table_document;
-use crate::past::AtArgs;
-use crate::records::{Parameters, filled};
 
 #[derive(Deserialize)]
 struct NodeDetails {

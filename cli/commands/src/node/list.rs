@@ -1,13 +1,12 @@
 //! `gantry node list` (C111)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::AtArgs;
+use gantry_framework::listing::{Listing, list};
+use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
+use gantry_framework::parse::filter::{NamedBy, wanted};
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::listing::{Listing, list};
-use crate::options::{FilterArgs, ListArgs, UnitsArgs};
-use crate::parse::filter::{NamedBy, wanted};
-use crate::past::AtArgs;
 
 const DEFAULT_FIELDS: [&str; 8] =
     ["name", "dtotal", "dfree", "mtotal", "mnode", "mfree", "pinst_cnt", "sinst_cnt"];

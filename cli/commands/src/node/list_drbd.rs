@@ -1,16 +1,15 @@
 //! `gantry node list-drbd` (C125)
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::HeaderArgs;
+use gantry_framework::output::table::{Column, format_table};
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::HeaderArgs;
-use crate::output::table::{Column, format_table};
 
 const KEYS: [&str; 6] = ["node", "minor", "instance", "disk", "role", "peer"];
 

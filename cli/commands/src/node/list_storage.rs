@@ -1,15 +1,15 @@
 //! `gantry node list-storage` (C118)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column};
+use gantry_framework::parse::ParseError;
 use gantry_model::opcodes::NodeQueryStorage;
 use gantry_model::query::{Cell, FieldKind};
 use gantry_model::storage_units::StorageKind;
 use serde_json::{Value, json};
 
 use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::ParseError;
-use crate::rows::{Column, column};
 
 /// List where nodes keep disks, and the free space there
 ///

@@ -7,6 +7,12 @@ use std::collections::BTreeMap;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, View};
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::{end_many, run_one};
+use gantry_framework::options::{OpOptions, SubmitArgs};
+use gantry_framework::output::table::{Column, format_table};
 use gantry_model::config::AdminState;
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
@@ -19,13 +25,6 @@ use gantry_model::tags::TagObject;
 use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::{end_many, run_one};
-use crate::options::{OpOptions, SubmitArgs};
-use crate::output::table::{Column, format_table};
 
 /// Begins the tag that names the node to which an instance returns.
 pub(crate) const HOME_TAG: &str = "gantry:home:";

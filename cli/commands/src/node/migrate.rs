@@ -1,15 +1,15 @@
 //! `gantry node migrate` (C109)
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_with_follow_ups;
+use gantry_framework::options::{Allocator, JobArgs, allocator_argument};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeMigrate;
 use gantry_model::params::MigrationMode;
 
 use super::evacuate::primary_instances;
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_with_follow_ups;
-use crate::options::{Allocator, JobArgs, allocator_argument};
 
 /// Migrate all instances that run on a node
 ///

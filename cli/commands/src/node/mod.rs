@@ -23,12 +23,11 @@ mod restricted_command;
 mod tags;
 mod volumes;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 pub(crate) use maintain::HOME_TAG;
 pub(crate) use out_of_band::show as show_power;
 pub(crate) use power::pause as power_delay;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Commands on nodes.
 #[derive(Clone, Debug, clap::Subcommand)]

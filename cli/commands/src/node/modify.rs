@@ -1,18 +1,19 @@
 //! `gantry node modify` (C113)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::inherited_params::{
+    changed_node_parameters, disk_states, hypervisor_states, replication_address,
+};
+use gantry_framework::jobs::run_modify;
+use gantry_framework::options::{Choice, JobArgs};
+use gantry_framework::parse::arguments::{
+    KeyValuesArgument, address_argument, key_values_argument,
+};
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_modify;
-use crate::options::{Choice, JobArgs};
-use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::plain_params::{
-    changed_node_parameters, disk_states, hypervisor_states, replication_address,
-};
 
 /// Change the settings of a node
 ///
@@ -94,7 +95,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {
     let is = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
-    let some = |states: crate::plain_params::States| (!states.is_empty()).then_some(states);
+    let some =
+        |states: gantry_framework::inherited_params::States| (!states.is_empty()).then_some(states);
     Ok(NodeSetParams {
         node_name: args.node_name.clone(),
         force: args.force,

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Choice, JobArgs};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeModifyStorage;
 use gantry_model::storage_units::StorageKind;
 
 use super::list_storage::storage_kind_argument;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{Choice, JobArgs};
 
 /// Allow or forbid new data on a device that LVM uses
 ///

@@ -1,15 +1,14 @@
 //! What the lists share that a job makes by asking nodes.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::listing::rows::{Column, show_rows_in};
+use gantry_framework::options::{ListArgs, OpOptions, PriorityArgs, UnitsArgs};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{Operation, Rows};
 use gantry_model::query::Resource;
 use serde_json::Value;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{ListArgs, OpOptions, PriorityArgs, UnitsArgs};
-use crate::rows::{Column, show_rows_in};
 
 /// A line of the answer, with its cells in the order of the columns.
 pub(super) type Row = Vec<Value>;

@@ -1,13 +1,12 @@
 //! What out-of-band helpers have answered, as `power` and `health` show it: one table, and a
 //! failure where a machine did not answer.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::HeaderArgs;
+use gantry_framework::output::table::{Column, format_table};
 use gantry_model::oob::OobAnswer;
 use gantry_model::opcodes::{OobOutcome, OobReport};
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::HeaderArgs;
-use crate::output::table::{Column, format_table};
 
 /// Prints a table of the reports. `texts` returns the lines for the answer of one machine.
 ///

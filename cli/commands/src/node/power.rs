@@ -1,5 +1,12 @@
 //! `gantry node power` (C115)
 
+use gantry_framework::confirm::confirm_listed;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_job;
+use gantry_framework::options::{HeaderArgs, OpOptions, PriorityArgs, SubmitArgs};
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::duration::{parse_duration, parse_seconds};
 use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpRequest};
@@ -7,13 +14,6 @@ use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 
 use super::out_of_band::show;
-use crate::confirm::confirm_listed;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_job;
-use crate::options::{HeaderArgs, OpOptions, PriorityArgs, SubmitArgs};
-use crate::parse::ParseError;
-use crate::parse::duration::{parse_duration, parse_seconds};
 
 /// What is done, as it is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -1,14 +1,13 @@
 //! `gantry node powercycle` (C114)
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_op;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodePowercycle;
 use gantry_model::query::Resource;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_op;
-use crate::options::JobArgs;
 
 /// Reset the machine of a node at once
 ///

@@ -1,13 +1,12 @@
 //! `gantry node remove` (C116)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeRemove;
 use gantry_model::query::Resource;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Remove a node from the cluster
 ///

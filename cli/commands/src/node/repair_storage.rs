@@ -1,15 +1,15 @@
 //! `gantry node repair-storage` (C120)
 
+use gantry_framework::confirm::confirm;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::RepairNodeStorage;
 use gantry_model::storage_units::StorageKind;
 
 use super::list_storage::storage_kind_argument;
-use crate::confirm::confirm;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Remove missing devices from an LVM volume group
 ///

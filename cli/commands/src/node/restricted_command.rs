@@ -1,14 +1,13 @@
 //! `gantry node restricted-command` (C126)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{OpOptions, PriorityArgs, SubmitArgs};
+use gantry_framework::target_nodes::{NodesArgs, RULE, all_done, show_output};
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
-use crate::reached::{NodesArgs, RULE, all_done, show_output};
 
 /// Run a program from the directory of restricted commands on nodes
 ///

@@ -1,10 +1,10 @@
 //! `gantry node add-tags`, `remove-tags`, `list-tags` (C121, C122, C123)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::NodeName;
 use gantry_model::tags::TagObject;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::tags::{self, TagsArgs};
 
 /// Add tags to a node

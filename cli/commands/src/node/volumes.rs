@@ -1,13 +1,13 @@
 //! `gantry node volumes` (C117)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::listing::rows::{Column, column};
 use gantry_model::opcodes::NodeQueryvols;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::Value;
 
 use super::on_nodes::{OnNodesArgs, Row, list_on_nodes};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::rows::{Column, column};
 
 /// List the LVM volumes of nodes
 ///

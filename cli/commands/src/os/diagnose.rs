@@ -1,13 +1,13 @@
 //! `gantry os diagnose` (C128, S120)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::PriorityArgs;
+use gantry_framework::output::values::{entries, items, leaf};
 use gantry_model::config::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
 use serde_json::Value;
 
 use super::{ask, show, words};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::PriorityArgs;
-use crate::records::{entries, items, leaf};
 
 /// Show for each OS definition whether it works on each node, and why not
 ///

@@ -1,13 +1,13 @@
 //! `gantry os info` (C129)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::PriorityArgs;
+use gantry_framework::output::values::{entries, items, leaf};
 use gantry_model::config::os::split_variant;
 use serde_json::Value;
 
 use super::{ask, show, words};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::PriorityArgs;
-use crate::records::{entries, items, leaf};
 
 const FIELDS: [&str; 9] = [
     "name",

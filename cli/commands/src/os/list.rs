@@ -1,12 +1,12 @@
 //! `gantry os list` (C127)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::PriorityArgs;
+use gantry_framework::output::values::leaf;
 use gantry_model::config::images::IMAGE_OS;
 
 use super::{ask, words};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::PriorityArgs;
-use crate::records::leaf;
 
 /// List the operating systems that can be installed on all nodes, and the images
 ///

@@ -5,15 +5,14 @@ mod info;
 mod list;
 mod modify;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::options::{OpOptions, PriorityArgs};
+use gantry_framework::output::values::{items, leaf};
 use gantry_model::opcodes::OsDiagnose;
 pub(crate) use list::names;
 use serde_json::Value;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{OpOptions, PriorityArgs};
-use crate::records::{items, leaf};
 
 /// Commands on OS definitions.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::inherited_params::text_of;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{Choice, JobArgs};
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use gantry_framework::parse::params::hypervisor_changes;
 use gantry_model::config::os::ListChange;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{Choice, JobArgs};
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
-use crate::parse::params::hypervisor_changes;
-use crate::plain_params::text_of;
 
 /// Hide or blacklist an OS, or change the defaults of its parameters
 ///

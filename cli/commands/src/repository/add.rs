@@ -5,6 +5,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::config::backups::{KEY, Place};
 use gantry_model::errors::FaultDetail;
 use gantry_model::names::RepositoryName;
@@ -12,10 +16,6 @@ use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
 
 use super::settings::{Settings, read_secret};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Create a repository for backups, or connect the cluster to one that exists
 ///

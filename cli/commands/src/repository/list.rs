@@ -1,15 +1,14 @@
 //! `gantry repository list`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::listing::rows::{Column, column, show_rows};
+use gantry_framework::options::{ListArgs, OpOptions};
 use gantry_model::config::backups::{Repository, Retention};
 use gantry_model::opcodes::RepositoryQuery;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{ListArgs, OpOptions};
-use crate::rows::{Column, column, show_rows};
 
 /// List the repositories, with their schedules in UTC and what they keep
 ///

@@ -6,11 +6,11 @@ mod modify;
 mod remove;
 mod settings;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::names::RepositoryName;
 
 pub(crate) use self::settings::{read_secret, s3_secrets};
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Commands on repositories of backups.
 #[derive(Clone, Debug, clap::Subcommand)]

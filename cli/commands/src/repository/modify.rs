@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::RepositoryName;
 
 use super::settings::Settings;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Change the schedule, the retention, the credentials or the key of a repository
 ///

@@ -1,13 +1,12 @@
 //! `gantry repository remove`
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::JobArgs;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositoryRemove;
-
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::JobArgs;
 
 /// Make the cluster forget a repository and its key; the backups stay
 ///

@@ -3,12 +3,11 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::error::CommandError;
 use gantry_model::config::backups::{ACCESS_KEY, SECRET_KEY};
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::PrivateParams;
-
-use crate::error::CommandError;
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(super) struct Settings {

@@ -5,10 +5,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Who owns the file may read it, nobody else.
 const FILE_MODE: u32 = 0o600;

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::ImportArgs;
+use gantry_framework::parse::arguments::address_argument;
 use gantry_model::names::NodeName;
 use serde_json::json;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::installation::unit::print_start_hint;
-use crate::machine::ImportArgs;
-use crate::parse::arguments::address_argument;
 use crate::state::{LOOK_FIRST, NEW_KEY};
 
 /// Make this machine the first node of a cluster from a saved state

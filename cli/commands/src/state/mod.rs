@@ -7,9 +7,8 @@ mod sanitize;
 mod shell;
 
 pub(crate) use export::save;
-
-use crate::context::Context;
-use crate::error::CommandError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 
 /// What is to be done before anything is started on a cluster that has begun anew.
 const LOOK_FIRST: &str = "Instances are not started automatically until you run `gantry cluster \

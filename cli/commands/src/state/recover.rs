@@ -1,13 +1,13 @@
 //! `gantry state recover`
 
+use gantry_framework::confirm::typed_name;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::machine::KeptState;
+use gantry_framework::output::time::format_time;
 use serde_json::json;
 
-use crate::confirm::typed_name;
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::installation::unit::print_start_hint;
-use crate::machine::KeptState;
-use crate::output::time::format_time;
 use crate::state::{LOOK_FIRST, NEW_KEY};
 
 /// Continue with this node alone after voting nodes or log entries are lost

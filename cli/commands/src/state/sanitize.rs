@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::Choice;
+use gantry_framework::output::values::{entries, items};
 use gantry_model::names::ClusterName;
 use serde_json::{Value, json};
 
 use super::export::{configuration, save};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::Choice;
-use crate::records::{entries, items};
 
 /// The objects whose keys are names. All other keys are field names.
 const BY_NAME: [&str; 6] =

@@ -2,18 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
+use gantry_framework::confirm::{answer, confirm};
+use gantry_framework::context::Context;
+use gantry_framework::error::text::error_lines;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::run_one;
+use gantry_framework::options::{OpOptions, SubmitArgs};
+use gantry_framework::output::values::entries;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceRemove, NodeRemove, OpRequest, SHUTDOWN_TIMEOUT};
 use serde_json::Value;
 
 use super::export::configuration;
-use crate::confirm::{answer, confirm};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::error_text::error_lines;
-use crate::jobs::run_one;
-use crate::options::{OpOptions, SubmitArgs};
-use crate::records::entries;
 
 const HELP: &str = "\
 ls [PATH]     list the entries; directories end with /

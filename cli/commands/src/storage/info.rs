@@ -1,12 +1,12 @@
 //! `gantry storage info` (C132)
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::PriorityArgs;
+use gantry_framework::output::values::leaf;
 use serde_json::Value;
 
 use super::{entries, items, show_providers};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::options::PriorityArgs;
-use crate::records::leaf;
 
 /// Show the node groups in which providers work, and their parameters
 ///

@@ -5,14 +5,13 @@ mod info;
 
 use std::collections::BTreeMap;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_query;
+use gantry_framework::options::{OpOptions, PriorityArgs};
+use gantry_framework::output::values::{entries, items};
 use gantry_model::opcodes::ExtStorageDiagnose;
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_query;
-use crate::options::{OpOptions, PriorityArgs};
-use crate::records::{entries, items};
 
 const FIELDS: [&str; 4] = ["name", "node_status", "nodegroup_status", "parameters"];
 

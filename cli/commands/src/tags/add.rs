@@ -1,12 +1,12 @@
 //! Adding tags: one job for all of them.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
 use gantry_model::opcodes::TagsSet;
 use gantry_model::tags::TagObject;
 
 use super::{TagsArgs, typed};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
 
 /// Adds the tags to the object.
 ///

@@ -1,12 +1,12 @@
 //! Listing the tags of one object, sorted (S202).
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
 use serde_json::json;
 
 use super::typed;
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// Prints the tags of the object, one in a line.
 ///

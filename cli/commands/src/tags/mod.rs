@@ -11,15 +11,14 @@ use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
 
 pub(crate) use add::add;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::options::JobArgs;
 use gantry_model::query::Resource;
 use gantry_model::tags::{TAG_BYTES_MAX, TAGS_MAX, TagObject};
 pub(crate) use list::list;
 pub(crate) use remove::remove;
 use tokio::io::AsyncReadExt as _;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::JobArgs;
 
 /// Longest list of tags in a file: all that an object may have, with their line feeds. More cannot
 /// be taken by any object.

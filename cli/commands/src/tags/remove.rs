@@ -1,12 +1,12 @@
 //! Removing tags: one job for all of them.
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_one;
 use gantry_model::opcodes::TagsDel;
 use gantry_model::tags::TagObject;
 
 use super::{TagsArgs, typed};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_one;
 
 /// Removes the tags of the object.
 ///

@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
 use gantry_client::{Client, View};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::program::Program;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::query::Resource;
@@ -18,9 +21,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::command_of;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::program::Program;
 
 /// How long a person who presses Tab is kept waiting for names. A daemon on this machine needs some
 /// milliseconds; higher makes the shell seem to hang, lower loses names on a busy machine.

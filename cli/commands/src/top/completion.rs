@@ -2,11 +2,10 @@
 
 use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::program::{GANTRY, Program};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::program::{GANTRY, Program};
 
 /// The shells that there are scripts for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

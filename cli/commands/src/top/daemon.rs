@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::machine::DaemonArgs;
-use crate::parse::address::socket_address;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::DaemonArgs;
+use gantry_framework::parse::address::socket_address;
 
 /// Run the daemon of this node in the foreground
 ///

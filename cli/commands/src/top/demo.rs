@@ -3,9 +3,9 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::machine::DemoArgs;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::DemoArgs;
 
 /// Show a complete cluster on this machine
 ///

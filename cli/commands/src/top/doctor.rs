@@ -2,12 +2,11 @@
 
 use std::io::Write as _;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::machine::{Finding, Verdict};
 use owo_colors::OwoColorize as _;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::machine::{Finding, Verdict};
 
 /// Check this machine and its daemon, and show how to fix problems
 ///

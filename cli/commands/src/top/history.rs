@@ -1,11 +1,10 @@
 //! `gantry history`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::event_lines;
 use gantry_model::messages::{EVENTS_MAX, News, QueryHistory};
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::past::event_lines;
 
 /// Show who has changed what, and what has happened to guests
 ///

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::installation::contents::{Content, File, files};
 use crate::installation::disk::{check_writable, create_dir, failed, put, remove};
 use crate::installation::layout::{Directory, Layout, LayoutArgs};

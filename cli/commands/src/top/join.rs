@@ -1,13 +1,13 @@
 //! `gantry join`
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::machine::JoinArgs;
+use gantry_framework::parse::arguments::address_argument;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::installation::unit::print_start_hint;
-use crate::machine::JoinArgs;
-use crate::parse::arguments::address_argument;
 
 /// Make this machine a node of a cluster
 ///

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::history::event_lines;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::messages::{Event, Happening};
 use gantry_model::units::Millis;
 use serde_json::json;
 use tokio::time::Instant;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::parse::duration::parse_duration;
-use crate::past::event_lines;
 
 /// Pause between two questions. The master answers from memory if nothing has happened. Higher
 /// makes the display feel slow.

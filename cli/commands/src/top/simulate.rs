@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::output::listed;
+use gantry_framework::output::table::{Column, format_table};
+use gantry_framework::target_nodes::NodesArgs;
+use gantry_htools::complete_info;
+use gantry_model::forecast::{Forecast, Obstacle, Scenario, Stopped};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::query::{DiskHealth, InstanceStatus, Resource};
 use gantry_model::units::{MiB, Millis};
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::output::listed;
-use crate::output::table::{Column, format_table};
-use crate::placement::complete_info;
-use crate::reached::NodesArgs;
-use crate::tools::{Forecast, Obstacle, Scenario, Stopped};
 
 /// Show what would happen if nodes failed now
 ///

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use serde_json::json;
 
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::installation::disk::{check_writable, remove, remove_empty_dir};
 use crate::installation::layout::{Layout, LayoutArgs};
 use crate::installation::record::Record;

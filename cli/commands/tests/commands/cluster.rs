@@ -1,6 +1,6 @@
 //! `gantry cluster`
 
-use gantry_commands::machine::MachineErrorKind;
+use gantry_framework::machine::MachineErrorKind;
 use gantry_model::config::MasterIpChoice;
 use gantry_model::opcodes::{OpCode, OpRequest};
 

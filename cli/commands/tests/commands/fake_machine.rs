@@ -7,15 +7,16 @@ use std::sync::Mutex;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
-use gantry_commands::machine::{
+use gantry_framework::machine::tools::{
+    Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
+};
+use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
     JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
-use gantry_commands::tools::{
-    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
-};
 use gantry_model::config::MasterIpChoice;
 use gantry_model::config::backups::BackupId;
+use gantry_model::forecast::{Forecast, Scenario};
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::storage_units::{DiskUse, MachineDisk};

@@ -1,16 +1,15 @@
 //! The options, which are Ganeti's.
 
+use gantry_framework::options::{Allocator, allocator_argument, size_argument};
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::duration::parse_duration;
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::parse::size::parse_size;
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::RebootType;
 use gantry_model::units::{MiB, Millis};
-
-use crate::options::{Allocator, allocator_argument, size_argument};
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::duration::parse_duration;
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::parse::size::parse_size;
-use crate::parse::template::parse_template;
 
 /// Test a cluster by taking new instances through all operations
 ///

@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use gantry_client::View;
 use gantry_client::views::NodeView;
+use gantry_framework::context::Context;
+use gantry_framework::error::text::failure_lines;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{run_named, run_quietly};
+use gantry_framework::options::{OpOptions, SubmitArgs};
+use gantry_framework::parse::params::hypervisor_overrides;
+use gantry_htools::http_get;
 use gantry_model::config::{DiskTemplate, NicMode, Node};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
@@ -15,14 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
 use super::phases::{PHASES, Phase, Setup, SkipReason, Subject, op};
-use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::error_text::failure_lines;
 use crate::instance::os_parameters;
-use crate::jobs::{run_named, run_quietly};
-use crate::options::{OpOptions, SubmitArgs};
-use crate::parse::params::hypervisor_overrides;
-use crate::placement::http_get;
 
 /// How long the master may take to hear that a guest runs, after the job that started it.
 const REPORTED: Duration = Duration::from_secs(30);

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_key_values};
+use gantry_framework::parse::size::parse_size;
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::{
     DiskTemplate, GroupPolicyChange, InstancePolicy, InstanceSpec, OrDefault, PolicyChange, Ratio,
     SPEC_NAMES, SpecBounds,
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
-
-use crate::error::CommandError;
-use crate::parse::ParseError;
-use crate::parse::keyval::{KeyValue, KeyValues, parse_key_values};
-use crate::parse::size::parse_size;
-use crate::parse::template::parse_template;
 
 /// What instances may be like.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -3,6 +3,18 @@
 
 use std::net::IpAddr;
 
+use gantry_framework::error::CommandError;
+use gantry_framework::inherited_params::{
+    InheritedArgs, cluster_node_parameters, disk_parameters, disk_states, hypervisor_states,
+    replication_address,
+};
+use gantry_framework::options::Choice;
+use gantry_framework::parse::ParseError;
+use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
+use gantry_framework::parse::number::whole_number;
+use gantry_framework::parse::params::hypervisor;
+use gantry_framework::parse::template::parse_template;
 use gantry_model::config::disks::check_group_name;
 use gantry_model::config::{
     COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice,
@@ -12,18 +24,6 @@ use gantry_model::params::is_plain_path;
 
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
-use crate::error::CommandError;
-use crate::options::Choice;
-use crate::parse::ParseError;
-use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::keyval::{KeyValues, parse_named_key_values};
-use crate::parse::number::whole_number;
-use crate::parse::params::hypervisor;
-use crate::parse::template::parse_template;
-use crate::plain_params::{
-    InheritedArgs, cluster_node_parameters, disk_parameters, disk_states, hypervisor_states,
-    replication_address,
-};
 
 /// What is told of an option whose value is only stored.
 macro_rules! later {

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_quietly;
 use gantry_model::config::{AdminState, NodeTerms};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{MergeTags, TokenIssue};
@@ -15,9 +18,6 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Args, Restart};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_quietly;
 
 /// A node waits two minutes for the cluster's lock before it gives up joining.
 const JOINING: Duration = Duration::from_secs(140);

@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use gantry_client::Client;
 use gantry_client::views::InstanceStatusView;
+use gantry_framework::confirm::ask;
+use gantry_framework::context::{Context, Destination};
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_quietly;
+use gantry_framework::output::listed;
 use gantry_model::config::{AdminState, Instance, Successor};
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
@@ -16,11 +21,6 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::{Args, CONTINUE, Conflicts, of_other};
-use crate::confirm::ask;
-use crate::context::{Context, Destination};
-use crate::error::CommandError;
-use crate::jobs::run_quietly;
-use crate::output::listed;
 
 /// How long other people's jobs may delay the end of the old cluster, whose guests are down.
 const OTHER_JOBS: Duration = Duration::from_secs(120);

@@ -9,15 +9,14 @@ mod departure;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use gantry_framework::context::{Context, Destination};
+use gantry_framework::error::CommandError;
+use gantry_framework::output::listed;
+use gantry_framework::parse::arguments::address_argument;
+use gantry_framework::parse::duration::parse_duration;
 use gantry_model::messages::{MergeTags, SameGroups};
 use gantry_model::units::Millis;
 use serde_json::json;
-
-use crate::context::{Context, Destination};
-use crate::error::CommandError;
-use crate::output::listed;
-use crate::parse::arguments::address_argument;
-use crate::parse::duration::parse_duration;
 
 /// Take over the nodes and instances of another cluster
 ///

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_quietly;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::ClusterVerifyGroup;
@@ -11,9 +14,6 @@ use tokio::time::{Instant, sleep};
 
 use super::members::{Member, members, names};
 use super::rounds::n_spare_voters;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_quietly;
 
 /// Between two examinations of nodes that are not healthy yet. Each is a job.
 const PAUSE: Duration = Duration::from_secs(3);

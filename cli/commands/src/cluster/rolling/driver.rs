@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use gantry_framework::confirm::ask;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_quietly;
+use gantry_framework::target_nodes::{NodesArgs, why_not};
+use gantry_htools::Together;
 use gantry_model::units::Millis;
 use gantry_model::verify::Code;
 use serde_json::json;
@@ -12,12 +18,6 @@ use super::guests::{bound, bring_back, check_all_migrate, evacuate, guests, resy
 use super::members::{Marks, Member, Position, Stage, Todo, members, names};
 use super::rounds::Rules;
 use super::steps::{Step, check_is_idle, run_step};
-use crate::confirm::ask;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_quietly;
-use crate::placement::Together;
-use crate::reached::{NodesArgs, why_not};
 
 /// How long a node that is back may take to become healthy. Lower stops for a service that starts
 /// late, higher delays the news of a real problem.

@@ -1,6 +1,9 @@
 //! Takes the guests off the nodes of a round, and brings them back.
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_quietly;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
@@ -12,9 +15,6 @@ use gantry_model::tags::TagObject;
 use serde::Deserialize;
 
 use super::members::Member;
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::jobs::run_quietly;
 
 /// Followed by the id of the node that an instance has left for the maintenance.
 const MOVED: &str = "gantry:maintain:moved:";
@@ -112,7 +112,7 @@ impl Guest {
 
 fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
     let names: Vec<&str> = guests.map(|guest| guest.name.as_str()).collect();
-    (!names.is_empty()).then(|| crate::output::listed(names))
+    (!names.is_empty()).then(|| gantry_framework::output::listed(names))
 }
 
 /// The names of those that run on these nodes and cannot migrate.

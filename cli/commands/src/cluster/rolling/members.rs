@@ -1,6 +1,8 @@
 //! The nodes, and the tags that say how far the work on each has come.
 
 use gantry_client::View;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
 use gantry_model::config::Node;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{GroupName, NodeName};
@@ -10,9 +12,6 @@ use gantry_model::tags::TagObject;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
-
-use crate::context::Context;
-use crate::error::CommandError;
 
 /// All tags of nodes begin with it.
 const PREFIX: &str = "gantry:maintain:";

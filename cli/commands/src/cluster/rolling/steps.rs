@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use gantry_client::ClientError;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::target_nodes::{show_output, why_not};
 use gantry_model::messages::{RunOnce, RunProgress, RunShell, RunState};
 use gantry_model::names::NodeName;
 use gantry_model::units::Millis;
 use tokio::time::{Instant, sleep};
 
 use super::members::{Member, Stage, names};
-use crate::context::Context;
-use crate::error::CommandError;
-use crate::reached::{show_output, why_not};
 
 /// The pause between two questions starts short, because many commands end at once, and doubles.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);

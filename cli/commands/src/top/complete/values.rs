@@ -1,10 +1,9 @@
 //! Completions for options whose values have a parser of their own, so that clap cannot list them.
 
+use gantry_framework::parse::{disk, nic};
 use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::RebootType;
 use gantry_model::params::{BackendOverrides, HypervisorKind};
-
-use crate::parse::{disk, nic};
 
 /// The candidates for `option` of `verb`, of whose value `typed` is the beginning.
 pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {

@@ -1,0 +1,448 @@
+//! How commands fail: kind, cause, hints. The kind chooses the exit code ([`crate::exit_code`]),
+//! the cause the text ([`crate::error::text`]); hints say what to do next. Conversions from the
+//! errors of libraries are here and nowhere else.
+
+pub mod text;
+
+use gantry_client::ClientError;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::JobId;
+use gantry_model::messages::SubmitJobs;
+use gantry_model::params::ParamError;
+use gantry_wire::{AskError, Message as _, NotDelivered};
+
+use crate::machine::{HOOKS_HINT, MachineError, MachineErrorKind};
+use crate::parse::ParseError;
+use crate::parse::disk::DisksError;
+use crate::parse::filter::WantedError;
+use crate::parse::nic::NicsError;
+use crate::parse::params::ParamsError;
+use crate::suggest::nearest;
+
+/// Which exit code a failure deserves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommandErrorKind {
+    /// It failed, or was refused.
+    Failed,
+    /// The command line cannot be read.
+    Usage,
+    /// No such sub-command, or none.
+    NoSubcommand,
+    /// The state on disk is damaged.
+    CorruptConfiguration,
+    /// This host is in no cluster.
+    NotACluster,
+    /// There is no master that could do it.
+    NotMaster,
+    /// A node could not be set up.
+    NodeSetup,
+    /// The user said no, or could not be asked.
+    Declined,
+    /// It has to be confirmed by an option, and was not.
+    ConfirmationNeeded,
+    /// A list was asked for a field that does not exist.
+    UnknownField,
+    /// Nobody reads the output any more.
+    BrokenPipe,
+    /// Ctrl-C.
+    Interrupted,
+    /// A bug in this program.
+    Internal,
+}
+
+/// What went wrong.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// A request to the cluster failed.
+    #[error("request failed")]
+    Client(#[source] ClientError),
+    /// A job was refused.
+    #[error("job refused")]
+    Refused(#[source] Fault),
+    /// A job failed.
+    #[error("job {job} failed")]
+    Job {
+        job: JobId,
+        /// Why.
+        #[source]
+        fault: Fault,
+    },
+    /// A job was cancelled.
+    #[error("job {job} was canceled")]
+    JobCanceled {
+        job: JobId,
+        /// What it has left, if it had begun to act.
+        left: Option<String>,
+    },
+    /// Some of many jobs failed, as has been said for each.
+    #[error("{n_failed} of {n_jobs} jobs failed")]
+    SomeJobs {
+        /// How many.
+        n_failed: usize,
+        /// Of how many.
+        n_jobs: usize,
+        /// A fault of one that did not find what it was about.
+        unknown: Option<Fault>,
+    },
+    /// What was named is not there, so that nothing is selected.
+    #[error("nothing selected")]
+    NothingSelected(#[source] Fault),
+    /// An option's value is not of its form.
+    #[error("invalid argument")]
+    Parse(#[source] ParseError),
+    /// Parameters cannot be taken.
+    #[error("invalid parameters")]
+    Params(#[source] ParamsError),
+    /// Disks cannot be taken.
+    #[error("invalid disks")]
+    Disks(#[source] DisksError),
+    /// What is to be listed cannot be read.
+    #[error("invalid filter")]
+    Wanted(#[source] WantedError),
+    /// Interfaces cannot be taken.
+    #[error("invalid network interfaces")]
+    Nics(#[source] NicsError),
+    /// Options cannot be taken, for another reason.
+    #[error("{0}")]
+    Argument(String),
+    /// Something on this machine failed.
+    #[error("machine failed")]
+    Machine(#[source] MachineError),
+    /// Reading or writing failed.
+    #[error("cannot {action}")]
+    Stream {
+        /// What was attempted.
+        action: &'static str,
+        /// What the system said.
+        #[source]
+        source: std::io::Error,
+    },
+    /// A file could not be made.
+    #[error("cannot {action} {path}")]
+    File {
+        /// What was attempted.
+        action: &'static str,
+        /// On what.
+        path: String,
+        /// What the system said.
+        #[source]
+        source: std::io::Error,
+    },
+    /// Checks of this machine, as has been said.
+    #[error("{n_failed} checks failed")]
+    Checks {
+        /// How many.
+        n_failed: usize,
+    },
+    /// What was looked for is nowhere, which is told by the exit code alone.
+    #[error("nothing found")]
+    NothingFound,
+    /// The user said no.
+    #[error("not confirmed")]
+    Declined,
+    /// The user pressed Ctrl-C.
+    #[error("interrupted")]
+    Interrupted,
+    /// Fields that do not exist, as has been said.
+    #[error("unknown fields {}", .0.join(", "))]
+    UnknownFields(Vec<String>),
+    /// A sentence of Ganeti's that stands alone.
+    #[error("{0}")]
+    Sentence(String),
+    /// What can only be a bug.
+    #[error("{0}")]
+    Bug(String),
+}
+
+/// How a command failed.
+#[derive(Debug)]
+pub struct CommandError {
+    /// Chooses the exit code.
+    pub kind: CommandErrorKind,
+    /// Chooses the text. In a box because it is large and success is usual.
+    pub error: Box<Failure>,
+    /// What to do next; may be none.
+    pub hints: Vec<String>,
+}
+
+impl CommandError {
+    /// An error without hints.
+    #[must_use]
+    pub fn new(kind: CommandErrorKind, error: Failure) -> Self {
+        Self { kind, error: Box::new(error), hints: Vec::new() }
+    }
+
+    /// Options that cannot be taken as they are.
+    pub fn argument(text: impl Into<String>) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Argument(text.into()))
+    }
+
+    /// Something did not work, although the input was right.
+    pub fn failure(text: impl std::fmt::Display) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Sentence(format!("Failure: {text}")))
+    }
+
+    /// The same with one more hint.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hints.push(hint.into());
+        self
+    }
+
+    /// The refusal in it, if there is one.
+    #[must_use]
+    pub fn fault(&self) -> Option<&Fault> {
+        match self.error.as_ref() {
+            Failure::Refused(fault) | Failure::Job { fault, .. } => Some(fault),
+            Failure::Client(error) => error.fault(),
+            Failure::SomeJobs { unknown, .. } => unknown.as_ref(),
+            Failure::NothingSelected(unknown) => Some(unknown),
+            _ => None,
+        }
+    }
+}
+
+/// A refusal of a job, before it existed.
+impl From<Fault> for CommandError {
+    fn from(fault: Fault) -> Self {
+        let hints = fault_hints(fault.code);
+        Self { hints, ..Self::new(fault_kind(fault.code), Failure::Refused(fault)) }
+    }
+}
+
+impl CommandError {
+    /// The failure of a job.
+    #[must_use]
+    pub fn job(job: JobId, fault: Fault) -> Self {
+        let hints = fault_hints(fault.code);
+        let kind = fault_kind(fault.code);
+        Self { hints, ..Self::new(kind, Failure::Job { job, fault }) }
+            .hint(format!("for details, run `gantry job info {job}`"))
+    }
+}
+
+fn fault_kind(code: FaultCode) -> CommandErrorKind {
+    match code {
+        FaultCode::NotMaster => CommandErrorKind::NotMaster,
+        _ => CommandErrorKind::Failed,
+    }
+}
+
+fn fault_hints(code: FaultCode) -> Vec<String> {
+    let hint = match code {
+        FaultCode::QueueFull => {
+            "see `gantry job list --pending`, and try again when jobs have ended"
+        }
+        FaultCode::Forbidden => {
+            "ask a master candidate, and use a state directory that contains admin.pem"
+        }
+        FaultCode::OutcomeUnknown => {
+            "look at the state with `gantry instance list` before repeating"
+        }
+        FaultCode::HooksAbort => HOOKS_HINT,
+        FaultCode::PolicyViolation => "to do it anyway, use --ignore-ipolicy",
+        FaultCode::InternalError | FaultCode::LuDiverged => {
+            "this is a bug in Gantry: please report it with the log of the master"
+        }
+        _ => return Vec::new(),
+    };
+    vec![hint.to_owned()]
+}
+
+impl From<ClientError> for CommandError {
+    fn from(error: ClientError) -> Self {
+        let (kind, hints) = client_kind(&error);
+        Self { kind, error: Box::new(Failure::Client(error)), hints }
+    }
+}
+
+fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
+    let hints = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
+    match error {
+        ClientError::NotACluster { .. } => {
+            let create = "create a cluster with `gantry cluster init NAME`, or join one with \
+                          `gantry join TOKEN`";
+            let where_else = "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
+            let remote = "to manage a cluster from here, get a certificate with `gantry cluster \
+                          issue-certificate` on one of its nodes";
+            (CommandErrorKind::NotACluster, hints(&[create, remote, where_else]))
+        }
+        ClientError::NoEndpoint { .. } | ClientError::NoDaemon { .. } => {
+            (CommandErrorKind::Failed, start_hints())
+        }
+        ClientError::NotPermitted { .. } => {
+            let group = "root can give a user full access with `gpasswd -a USER gantry-admin`, or \
+                         read-only access with `gpasswd -a USER gantry-rdonly`; if the group is \
+                         missing, create it with `groupadd` and restart the daemon";
+            (CommandErrorKind::Failed, hints(&[group]))
+        }
+        ClientError::File { source, .. }
+            if source.kind() == std::io::ErrorKind::PermissionDenied =>
+        {
+            (
+                CommandErrorKind::Failed,
+                hints(&["run it as the user who owns the files, often root"]),
+            )
+        }
+        ClientError::Credentials { .. } => (CommandErrorKind::CorruptConfiguration, Vec::new()),
+        ClientError::Fault(fault) => (fault_kind(fault.code), fault_hints(fault.code)),
+        ClientError::Ask { source: AskError::Unknown(_), message, .. } if only_looks(message) => {
+            (CommandErrorKind::Failed, hints(&["nothing was changed; run the command again"]))
+        }
+        ClientError::Ask { source, .. } => (CommandErrorKind::Failed, ask_hints(source)),
+        ClientError::GaveUp { last, message, .. } => {
+            let (kind, mut all) = client_kind(last);
+            if last.is_daemon_gone() {
+                let mut hints = start_hints();
+                hints.push("jobs that were submitted continue: see `gantry job list`".to_owned());
+                return (CommandErrorKind::Failed, hints);
+            }
+            if kind == CommandErrorKind::NotMaster {
+                all.push(
+                    "a majority of the master candidates must be up and reach each other".into(),
+                );
+            }
+            if last.no_master().is_some() {
+                all.push(
+                    "guests keep running: `gantry local list` shows the guests of a node".into(),
+                );
+                all.push(
+                    "start the missing nodes; if they are lost for good, `gantry state recover` \
+                     lets one remaining node continue alone"
+                        .into(),
+                );
+            }
+            if *message == SubmitJobs::WIRE_NAME {
+                all.push("`gantry job list` shows the jobs of the cluster".to_owned());
+            }
+            (kind, all)
+        }
+        ClientError::Protocol { .. } | ClientError::Codec { .. } => {
+            (CommandErrorKind::Failed, hints(&[OTHER_VERSION]))
+        }
+        ClientError::File { .. }
+        | ClientError::BadAddress { .. }
+        | ClientError::Setup(_)
+        | ClientError::Refused { .. } => (CommandErrorKind::Failed, Vec::new()),
+    }
+}
+
+/// A daemon that does not understand a command cannot be asked for its version either.
+const OTHER_VERSION: &str = "the daemon may have another version: compare `gantry --version` \
+                             here and on that node";
+
+/// Whether a message asks for something to be shown.
+fn only_looks(message: &str) -> bool {
+    message.starts_with("cluster.query")
+}
+
+fn start_hints() -> Vec<String> {
+    vec![
+        "`systemctl restart gantry` starts the daemon, even if it hangs; without systemd, run \
+         `gantry daemon`"
+            .to_owned(),
+        "to ask another node, use --endpoint HOST:PORT".to_owned(),
+    ]
+}
+
+fn ask_hints(outcome: &AskError) -> Vec<String> {
+    match outcome {
+        AskError::NotDelivered(NotDelivered::Forbidden { .. }) => fault_hints(FaultCode::Forbidden),
+        AskError::NotDelivered(NotDelivered::NotUnderstood { .. }) => {
+            vec![OTHER_VERSION.to_owned()]
+        }
+        AskError::NotDelivered(_) | AskError::NotStarted(_) => Vec::new(),
+        AskError::Unknown(_) => fault_hints(FaultCode::OutcomeUnknown),
+    }
+}
+
+impl From<MachineError> for CommandError {
+    fn from(mut error: MachineError) -> Self {
+        let kind = match error.kind {
+            MachineErrorKind::Failed | MachineErrorKind::WrongInput => CommandErrorKind::Failed,
+            MachineErrorKind::NotACluster => CommandErrorKind::NotACluster,
+            MachineErrorKind::CorruptConfiguration => CommandErrorKind::CorruptConfiguration,
+            MachineErrorKind::NodeSetup => CommandErrorKind::NodeSetup,
+        };
+        let hints = std::mem::take(&mut error.hints);
+        Self { kind, error: Box::new(Failure::Machine(error)), hints }
+    }
+}
+
+impl From<ParseError> for CommandError {
+    fn from(error: ParseError) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Parse(error))
+    }
+}
+
+impl From<ParamsError> for CommandError {
+    fn from(error: ParamsError) -> Self {
+        let hint = match &error {
+            ParamsError::Param(ParamError::Unknown { name, known }) => {
+                Some(parameter_hint(name, known))
+            }
+            _ => None,
+        };
+        let error = Self::new(CommandErrorKind::Failed, Failure::Params(error));
+        hint.into_iter().fold(error, Self::hint)
+    }
+}
+
+/// Most parameters that are listed. More fill the screen, and the refusal scrolls away.
+const PARAMETERS_LISTED_MAX: usize = 12;
+
+/// What follows a comma is taken for the next parameter.
+const COMMA: &str = "; a comma in a value is written as `\\,`";
+
+/// Which parameter was meant; or all there are, if they are few.
+fn parameter_hint(name: &str, known: &str) -> String {
+    let names: Vec<&str> = known.split(", ").collect();
+    match nearest(name, &names) {
+        Some(near) => format!("did you mean '{near}'?"),
+        None if names.len() <= PARAMETERS_LISTED_MAX => format!("there are: {known}{COMMA}"),
+        None => format!(
+            "`gantry cluster info` lists all parameters under `Hypervisor parameters`{COMMA}"
+        ),
+    }
+}
+
+impl From<DisksError> for CommandError {
+    fn from(error: DisksError) -> Self {
+        let hint = match error {
+            DisksError::BothForms => Some("-s SIZE is short for --disk 0:size=SIZE".to_owned()),
+            DisksError::Diskless => {
+                Some("omit --disk and -s, or choose another template with -t".to_owned())
+            }
+            DisksError::None(template) => Some(format!(
+                "disk template {template} needs at least one disk: give -s SIZE or --disk \
+                 0:size=SIZE"
+            )),
+            DisksError::Twice(_) | DisksError::Gap(_) => None,
+        };
+        let error = Self::new(CommandErrorKind::Failed, Failure::Disks(error));
+        hint.into_iter().fold(error, Self::hint)
+    }
+}
+
+impl From<WantedError> for CommandError {
+    fn from(error: WantedError) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Wanted(error))
+    }
+}
+
+impl From<NicsError> for CommandError {
+    fn from(error: NicsError) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Nics(error))
+    }
+}
+
+/// Failed writes to stdout or stderr.
+impl From<std::io::Error> for CommandError {
+    fn from(source: std::io::Error) -> Self {
+        let kind = match source.kind() {
+            std::io::ErrorKind::BrokenPipe => CommandErrorKind::BrokenPipe,
+            _ => CommandErrorKind::Failed,
+        };
+        Self::new(kind, Failure::Stream { action: "write the output", source })
+    }
+}

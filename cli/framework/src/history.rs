@@ -1,0 +1,79 @@
+//! The past of a cluster, for people: the option `--at`, and events as lines of text.
+
+use gantry_model::ids::Revision;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::{Event, Happening};
+use gantry_model::query::Resource;
+use gantry_model::transitions::TransitionCause;
+use jiff::tz::TimeZone;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::change_line;
+use crate::output::time::format_time;
+
+/// Which configuration is shown.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct AtArgs {
+    /// Show the configuration as it was before this change; `gantry history` lists the changes
+    #[arg(long, value_name = "REVISION")]
+    at: Option<u64>,
+}
+
+impl AtArgs {
+    /// For a list, which says itself which change that is.
+    pub async fn apply(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self.at {
+            Some(revision) => ctx.look_back(Revision(revision)).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// For details: also says which change that is, and who made it.
+    pub async fn announce(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        let Some(revision) = self.at else { return Ok(()) };
+        let client = ctx.look_back(Revision(revision)).await?;
+        let caveat = client.query(Resource::Group, &["name"], &[]).await?.caveat;
+        caveat.iter().try_for_each(|caveat| ctx.warn(&format!("Note: {caveat}.")))
+    }
+}
+
+/// An event: one line, and one more for each value that has changed.
+pub fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
+    let at = format_time(event.at, zone);
+    match &event.what {
+        Happening::Change { revision, author, changes } => {
+            let details = changes.iter().map(|change| format!("    {}", change_line(change)));
+            std::iter::once(format!("{at} change {revision}: {author}")).chain(details).collect()
+        }
+        Happening::Guest { instance, node, cause, signal } => {
+            vec![format!("{at} guest {instance}: {}", guest_event(*cause, *signal, node))]
+        }
+        Happening::Job { author, status, error } => {
+            let word = if *status == JobStatus::Queued { "submitted" } else { status.as_str() };
+            let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+            vec![format!("{at} {author}: {word}{error}")]
+        }
+    }
+}
+
+/// What a guest did, and where.
+pub fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
+    let what = match cause {
+        TransitionCause::Stopped if signal.is_some() => "stopped by force",
+        TransitionCause::Started => "started",
+        TransitionCause::Moved => "moved, now running",
+        TransitionCause::Reassigned => "moved, not running",
+        TransitionCause::Adopted => "found running",
+        TransitionCause::Paused => "paused",
+        TransitionCause::Resumed => "resumed",
+        TransitionCause::Stopped => "stopped",
+        TransitionCause::NodeDown => "found down after a reboot or power failure",
+        TransitionCause::Died => "died",
+        TransitionCause::UserDown => "shut down from inside",
+    };
+    match signal.filter(|_| cause == TransitionCause::Died) {
+        Some(signal) => format!("{what} on {node} (signal {signal})"),
+        None => format!("{what} on {node}"),
+    }
+}

@@ -1,0 +1,115 @@
+//! One job: submit it, and wait for it unless asked not to.
+
+use gantry_model::messages::NewJob;
+use gantry_model::opcodes::{InstanceSetParams, OpRequest, Operation};
+use serde_json::json;
+
+use super::plan::show_plans;
+use super::progress::{JobEnd, follow};
+use super::status_line::Place;
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::options::{OpOptions, SubmitArgs};
+
+/// Runs an opcode and returns its result; `None` if it was only submitted, planned or a dry run.
+///
+/// # Errors
+/// If the job is refused or fails.
+pub async fn run_op<O: Operation>(
+    ctx: &mut Context<'_>,
+    op: O,
+    op_options: &OpOptions,
+    options: SubmitArgs,
+) -> Result<Option<O::Output>, CommandError> {
+    let request = ctx.request(op.into(), op_options);
+    match run_one(ctx, request, options).await? {
+        Some(end) => end.output::<O>(),
+        None => Ok(None),
+    }
+}
+
+/// Runs an opcode whose result is a list, and returns the list.
+///
+/// # Errors
+/// If the job is refused or fails.
+pub async fn run_query<Row, O: Operation<Output = Vec<Row>>>(
+    ctx: &mut Context<'_>,
+    op: O,
+    op_options: &OpOptions,
+) -> Result<Vec<Row>, CommandError> {
+    Ok(run_op(ctx, op, op_options, SubmitArgs::default()).await?.unwrap_or_default())
+}
+
+/// Submits a job of one opcode and follows it. `None` when it was only submitted.
+///
+/// # Errors
+/// When the job is refused or fails.
+pub async fn run_one(
+    ctx: &mut Context<'_>,
+    request: OpRequest,
+    options: SubmitArgs,
+) -> Result<Option<JobEnd>, CommandError> {
+    run_job(ctx, vec![request], options).await
+}
+
+/// The same with several opcodes, one after the other.
+///
+/// # Errors
+/// The same.
+pub async fn run_job(
+    ctx: &mut Context<'_>,
+    ops: Vec<OpRequest>,
+    options: SubmitArgs,
+) -> Result<Option<JobEnd>, CommandError> {
+    if options.plan {
+        show_plans(ctx, vec![NewJob { ops }]).await?;
+        return Ok(None);
+    }
+    let client = ctx.client().await?;
+    let mut answers = client.submit_with(vec![NewJob { ops }], options.ignores_drain).await?;
+    let job = match answers.pop() {
+        Some(answer) => answer?,
+        None => {
+            let text = "no answer for the job".to_owned();
+            return Err(CommandError::new(CommandErrorKind::Internal, Failure::Bug(text)));
+        }
+    };
+    if options.print_jobid {
+        ctx.say(&job.to_string())?;
+    }
+    if options.submit {
+        ctx.set_document(json!({"job": job, "status": "queued"}));
+        ctx.warn(&format!("JobID: {job}"))?;
+        return Ok(None);
+    }
+    let end = follow(ctx, &client, (job, Place::ALONE), false).await?;
+    ctx.set_document(end.document());
+    end.into_result().map(Some)
+}
+
+/// Runs an opcode that answers with pairs of name and value, and lists them. `what` is its object,
+/// such as `node node1`.
+///
+/// # Errors
+/// As [`run_one`].
+pub async fn run_modify(
+    ctx: &mut Context<'_>,
+    what: &str,
+    request: OpRequest,
+    options: SubmitArgs,
+) -> Result<(), CommandError> {
+    let Some(end) = run_one(ctx, request, options).await? else { return Ok(()) };
+    // The opcodes that modify nodes and groups have the same type of result.
+    let changes = end.output::<InstanceSetParams>()?.unwrap_or_default();
+    if ctx.json() || changes.is_empty() {
+        return Ok(());
+    }
+    ctx.say(&format!("Modified {what}"))?;
+    for change in changes {
+        match change.pending_restart() {
+            Some(names) => ctx.say(&format!("The guest needs a restart for {names}."))?,
+            None => ctx.say(&format!(" - {:<5} -> {}", change.name, change.value))?,
+        }
+    }
+    Ok(())
+}

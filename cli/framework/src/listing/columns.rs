@@ -1,0 +1,83 @@
+//! Columns of lists that the command makes itself: `FIELD=HEADING`, and `tag/KEY` for the values of
+//! tags of the form `KEY:VALUE`. The master is only asked for ordinary fields.
+
+use gantry_model::query::{Cell, FieldKind, Table};
+use serde_json::Value;
+
+/// A column as it is typed.
+struct Typed<'a> {
+    field: &'a str,
+    heading: Option<&'a str>,
+}
+
+impl<'a> Typed<'a> {
+    fn of(text: &'a str) -> Self {
+        let (field, heading) = text.split_once('=').unzip();
+        Self { field: field.unwrap_or(text), heading }
+    }
+
+    fn tag_key(&self) -> Option<&'a str> {
+        self.field.strip_prefix("tag/").filter(|key| !key.is_empty())
+    }
+}
+
+/// The fields that the master is asked for.
+pub fn asked(columns: &[String]) -> Vec<String> {
+    let field = |column: Typed<'_>| column.tag_key().map_or(column.field, |_| "tags").to_owned();
+    columns.iter().map(|text| field(Typed::of(text))).collect()
+}
+
+/// Turns the answer into these columns.
+pub fn shape(table: &mut Table, columns: &[String]) {
+    let columns = columns.iter().map(|text| Typed::of(text));
+    for (index, (column, field)) in columns.zip(&mut table.fields).enumerate() {
+        if let Some(key) = column.tag_key() {
+            (field.name, field.title) = (column.field.to_owned(), key.to_owned());
+            field.kind = FieldKind::Text;
+            for cell in table.rows.iter_mut().filter_map(|row| row.get_mut(index)) {
+                if let Cell::Value(Value::Array(tags)) = cell {
+                    *cell = values_of(tags, key);
+                }
+            }
+        }
+        if let Some(heading) = column.heading {
+            heading.clone_into(&mut field.title);
+        }
+    }
+}
+
+/// A tag that is only the key has the value `Y`.
+fn values_of(tags: &[Value], key: &str) -> Cell {
+    let rests = tags.iter().filter_map(|tag| tag.as_str()?.strip_prefix(key));
+    let values = rests.filter_map(|rest| rest.strip_prefix(':').or(rest.is_empty().then_some("Y")));
+    match values.collect::<Vec<_>>() {
+        values if values.is_empty() => Cell::Unavailable,
+        values => Cell::Value(values.join(",").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::query::FieldDef;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn tags_become_columns_and_columns_get_headings() {
+        let columns = ["name=Guest", "tag/env", "tag/backup=Saved", "tag/en"].map(String::from);
+        let fields = asked(&columns);
+        assert_eq!(fields, ["name", "tags", "tags", "tags"]);
+        let tags = Cell::Value(json!(["backup", "env:prod", "env:eu"]));
+        let mut table = Table {
+            fields: fields.iter().map(|field| FieldDef::unknown(field)).collect(),
+            rows: vec![vec![Cell::Value(json!("web1")), tags.clone(), tags.clone(), tags]],
+            ..Table::default()
+        };
+        shape(&mut table, &columns);
+        let titles: Vec<&str> = table.fields.iter().map(|field| field.title.as_str()).collect();
+        assert_eq!(titles, ["Guest", "env", "Saved", "en"]);
+        let text = |text: &str| Cell::Value(json!(text));
+        assert_eq!(table.rows[0][1..], [text("prod,eu"), text("Y"), Cell::Unavailable]);
+    }
+}

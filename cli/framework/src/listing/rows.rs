@@ -1,0 +1,115 @@
+//! Tables of what nodes say of themselves: columns by name, filled here and not by the master.
+//!
+//! Each command has its columns as a list of [`Column`]; which are shown, and how, is the same for
+//! all of them.
+
+use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::listing::show;
+use crate::options::{ListArgs, UnitsArgs};
+
+/// A column, and how a row fills it.
+pub struct Column<T> {
+    pub name: &'static str,
+    pub title: &'static str,
+    pub kind: FieldKind,
+    pub cell: fn(&T) -> Cell,
+}
+
+/// Prints the rows in the columns that are asked for, or in all.
+///
+/// # Errors
+/// When one of them does not exist; the others have been printed then.
+pub fn show_rows<T>(
+    ctx: &mut Context<'_>,
+    columns: &[Column<T>],
+    rows: &[T],
+    args: &ListArgs,
+) -> Result<(), CommandError> {
+    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    show_usual_rows(ctx, columns, &all, rows, args)
+}
+
+/// The same where sizes can be shown in other units.
+///
+/// # Errors
+/// The same.
+pub fn show_rows_in<T>(
+    ctx: &mut Context<'_>,
+    columns: &[Column<T>],
+    rows: &[T],
+    args: &ListArgs,
+    units: UnitsArgs,
+) -> Result<(), CommandError> {
+    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    let style = args.style(units, ctx.io);
+    show(ctx, &table(columns, rows, &args.fields(&all)), &style)
+}
+
+/// The same where only some columns are shown unless others are asked for.
+///
+/// # Errors
+/// The same.
+pub fn show_usual_rows<T>(
+    ctx: &mut Context<'_>,
+    columns: &[Column<T>],
+    usual: &[&str],
+    rows: &[T],
+    args: &ListArgs,
+) -> Result<(), CommandError> {
+    show_usual_rows_in(ctx, columns, usual, rows, args, UnitsArgs::default())
+}
+
+/// The same with sizes in these units.
+pub fn show_usual_rows_in<T>(
+    ctx: &mut Context<'_>,
+    columns: &[Column<T>],
+    usual: &[&str],
+    rows: &[T],
+    args: &ListArgs,
+    units: UnitsArgs,
+) -> Result<(), CommandError> {
+    let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    let fields = match args.fields(usual) {
+        fields if fields.is_empty() => all.iter().map(|&name| name.to_owned()).collect(),
+        fields => fields,
+    };
+    let style = args.style(units, ctx.io);
+    show(ctx, &table(columns, rows, &fields), &style)
+}
+
+fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
+    let chosen: Vec<(&String, Option<&Column<T>>)> = fields
+        .iter()
+        .map(|field| (field, columns.iter().find(|column| column.name == field)))
+        .collect();
+    let def = |(name, column): &(&String, Option<&Column<T>>)| FieldDef {
+        name: (*name).clone(),
+        title: column.map_or_else(|| (*name).clone(), |column| column.title.to_owned()),
+        kind: column.map_or(FieldKind::Text, |column| column.kind),
+        doc: String::new(),
+    };
+    let cells = |row: &T| -> Vec<Cell> {
+        let cell = |column: &Column<T>| (column.cell)(row);
+        chosen.iter().map(|(_, column)| column.map_or(Cell::Unknown, cell)).collect()
+    };
+    let unknown = chosen.iter().filter(|(_, column)| column.is_none());
+    Table {
+        fields: chosen.iter().map(def).collect(),
+        rows: rows.iter().map(cells).collect(),
+        caveat: None,
+        unknown_fields: unknown.map(|(name, _)| (*name).clone()).collect(),
+        rest: None,
+    }
+}
+
+/// One line of a list of columns.
+#[macro_export]
+macro_rules! column {
+    ($name:literal, $title:literal, $kind:ident, $cell:expr) => {
+        Column { name: $name, title: $title, kind: FieldKind::$kind, cell: $cell }
+    };
+}
+pub use crate::column;

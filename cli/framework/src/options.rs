@@ -1,0 +1,328 @@
+//! Options that commands share: how a job is submitted (§S §D §P), how a list is written (§L).
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use gantry_model::search_paths::is_program_name;
+use gantry_model::units::MiB;
+
+use crate::io::Io;
+use crate::output::cells::ListStyle;
+use crate::output::info::Info;
+use crate::parse::ParseError;
+use crate::parse::size::Unit;
+
+/// Options that every command has.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Global options")]
+pub struct GlobalArgs {
+    /// Use the credentials and the daemon of this state directory
+    ///
+    /// The default is the value of GANTRY_STATE_DIR, or else /var/lib/gantry.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub state_dir: Option<PathBuf>,
+    /// Send the command to the daemon at HOST:PORT instead of the local one
+    ///
+    /// Any node answers queries. To change something, ask a master candidate.
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    pub endpoint: Option<String>,
+    /// Log debug messages to standard error; repeat for more
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    pub debug: u8,
+    /// Reason, recorded with the jobs
+    #[arg(long, global = true, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Print one JSON document instead of text
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+/// Urgency as it is typed (Q30).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Priority {
+    /// After all other jobs (10).
+    Low,
+    /// The usual priority (0).
+    Normal,
+    /// Before all other jobs (-10).
+    High,
+}
+
+impl Priority {
+    /// Its number.
+    #[must_use]
+    pub fn number(self) -> i8 {
+        match self {
+            Self::Low => 10,
+            Self::Normal => 0,
+            Self::High => -10,
+        }
+    }
+}
+
+/// Ganeti's way to say whether.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Choice {
+    /// It is so.
+    Yes,
+    /// It is not.
+    No,
+}
+
+/// Whether to wait for a job (§S).
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct SubmitArgs {
+    /// Submit the job and return without waiting for it
+    #[arg(long)]
+    pub submit: bool,
+    /// Print the job number on standard output
+    #[arg(long)]
+    pub print_jobid: bool,
+    /// Show what the job would do (locks, nodes, steps, changes), but do not submit it
+    #[arg(long, conflicts_with_all = ["submit", "print_jobid"])]
+    pub plan: bool,
+    #[arg(skip)]
+    pub ignores_drain: bool,
+}
+
+/// Whether to act (§D).
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct DryRunArgs {
+    /// Check whether the job can be done, but do not do it
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// How urgent it is (§P).
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct PriorityArgs {
+    /// Priority of the job
+    #[arg(long, value_enum, default_value_t = Priority::Normal)]
+    pub priority: Priority,
+}
+
+/// All three.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct JobArgs {
+    /// §S
+    #[command(flatten)]
+    pub submit: SubmitArgs,
+    /// §D
+    #[command(flatten)]
+    pub dry_run: DryRunArgs,
+    /// §P
+    #[command(flatten)]
+    pub priority: PriorityArgs,
+}
+
+/// What goes into an opcode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpOptions {
+    /// Stop after the check.
+    pub dry_run: bool,
+    /// Urgency.
+    pub priority: i8,
+}
+
+impl JobArgs {
+    /// False for `--plan` and `--dry-run`, which need no confirmation.
+    pub fn takes_effect(&self) -> bool {
+        !self.submit.plan && !self.dry_run.dry_run
+    }
+
+    /// What goes into an opcode.
+    #[must_use]
+    pub fn op(&self) -> OpOptions {
+        OpOptions { dry_run: self.dry_run.dry_run, priority: self.priority.priority.number() }
+    }
+}
+
+/// How a list is written (§L).
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ListArgs {
+    /// Do not print the header line
+    #[arg(long)]
+    pub no_headers: bool,
+    /// Separate values with this text instead of aligning them
+    #[arg(long, value_name = "TEXT")]
+    pub separator: Option<String>,
+    /// Fields to show; with + in front, they are added to the default fields
+    ///
+    /// In lists of the cluster's objects, FIELD=TEXT gives a column another heading, and tag/KEY
+    /// shows the values of tags of the form KEY:VALUE.
+    #[arg(short = 'o', long, value_name = "FIELDS")]
+    pub output: Option<String>,
+    /// Print words instead of symbols for missing values
+    #[arg(short, long)]
+    pub verbose: bool,
+}
+
+/// Which rows are listed: names, or a filter.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct FilterArgs {
+    /// Treat the argument as a filter, even if it could be a name
+    ///
+    /// An argument that contains a space, a quote, a parenthesis or an operator is always a filter.
+    /// The operators == != < <= > >= compare fields with numbers and quoted texts; =~ and !~ match
+    /// regular expressions, as in name =~ m/^web/i; =* and !* match patterns, as in name =* "web*".
+    /// `"text" in field` searches a list. A field on its own matches if it is true. Combine
+    /// conditions with and, or, not and parentheses.
+    #[arg(short = 'F', long = "filter")]
+    pub force_filter: bool,
+}
+
+/// How numbers are written in what is shown of one thing.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct RomanArgs {
+    /// Print integers as Roman numerals
+    #[arg(long)]
+    pub roman: bool,
+}
+
+impl RomanArgs {
+    /// The tree with its numbers as wished.
+    #[must_use]
+    pub fn of(self, info: Info) -> Info {
+        if self.roman { info.in_roman() } else { info }
+    }
+}
+
+/// How a list of something else than objects is written (§H).
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct HeaderArgs {
+    /// Do not print the header line
+    #[arg(long)]
+    pub no_headers: bool,
+    /// Separate values with this text instead of aligning them
+    #[arg(long, value_name = "TEXT")]
+    pub separator: Option<String>,
+}
+
+/// Options of the commands that list fields.
+#[derive(Clone, Debug, clap::Args)]
+pub struct FieldsArgs {
+    /// Only these
+    #[arg(value_name = "FIELD")]
+    pub fields: Vec<String>,
+    #[command(flatten)]
+    pub headers: HeaderArgs,
+}
+
+/// In which unit sizes are written.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct UnitsArgs {
+    /// Unit of sizes: MiB (m), GiB (g), TiB (t), or the best one for each size (h)
+    ///
+    /// The default is h, or m with --separator.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub units: Option<Unit>,
+}
+
+impl ListArgs {
+    /// The style that these options ask for.
+    #[must_use]
+    pub fn style(&self, units: UnitsArgs, io: &Io) -> ListStyle {
+        // As in Ganeti an empty one is none here.
+        let machine = self.separator.as_ref().is_some_and(|text| !text.is_empty());
+        let usual = if machine { Unit::M } else { Unit::H };
+        ListStyle {
+            headers: !self.no_headers,
+            separator: self.separator.clone(),
+            unit: units.units.unwrap_or(usual),
+            verbose: self.verbose,
+            time_zone: io.time_zone,
+            resource: None,
+        }
+    }
+
+    /// The fields to ask for: those given, or the default ones with those given after them. `all`
+    /// is every field, which a query says by naming none.
+    #[must_use]
+    pub fn fields(&self, default: &[&str]) -> Vec<String> {
+        let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+        match self.output.as_deref() {
+            None => default.iter().map(|&field| field.to_owned()).collect(),
+            Some("all") => Vec::new(),
+            Some(text) => match text.strip_prefix('+') {
+                Some(more) => {
+                    let more = split(more);
+                    default.iter().map(|&field| field.to_owned()).chain(more).collect()
+                }
+                None => split(text),
+            },
+        }
+    }
+}
+
+/// Reads a disk size for clap.
+///
+/// # Errors
+/// When it is none.
+pub fn size_argument(text: &str) -> Result<MiB, ParseError> {
+    crate::parse::disk::disk_size(text)
+}
+
+/// Whether it is meant as the name of an allocator, and not as an option.
+pub fn is_allocator(name: &str) -> bool {
+    is_program_name(name) && !name.starts_with('-')
+}
+
+/// The allocator that an operator names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Allocator {
+    /// Whatever the cluster's default is: a dot.
+    Default,
+    /// This one.
+    Named(String),
+}
+
+impl Allocator {
+    /// As opcodes have it.
+    pub fn named(self) -> Option<String> {
+        match self {
+            Self::Default => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+}
+
+/// Reads the name of an allocator for clap.
+///
+/// # Errors
+/// When there can be none of that name.
+pub fn allocator_argument(text: &str) -> Result<Allocator, ParseError> {
+    match text {
+        "." => Ok(Allocator::Default),
+        name if is_allocator(name) => Ok(Allocator::Named(name.to_owned())),
+        _ => Err(ParseError::new("allocator", text, ALLOCATOR_NAME)),
+    }
+}
+
+/// What is accepted as the name of an allocator.
+pub const ALLOCATOR_NAME: &str = "the name of a program, without a path or a dot";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: C206
+    #[test]
+    fn a_plus_adds_to_the_default_fields() {
+        let fields = |output: Option<&str>| {
+            let args = ListArgs { output: output.map(str::to_owned), ..ListArgs::default() };
+            args.fields(&["id", "status"])
+        };
+        assert_eq!(fields(None), ["id", "status"]);
+        assert_eq!(fields(Some("a,b")), ["a", "b"]);
+        assert_eq!(fields(Some("+a,b")), ["id", "status", "a", "b"]);
+        assert_eq!(fields(Some("+all")), ["id", "status", "all"]);
+        assert_eq!(fields(Some("all")), Vec::<String>::new());
+    }
+
+    // covers: Q30
+    #[test]
+    fn priorities_have_ganetis_numbers() {
+        let numbers: Vec<i8> = Priority::value_variants().iter().map(|p| p.number()).collect();
+        assert_eq!(numbers, [10, 0, -10]);
+    }
+}

@@ -1,0 +1,103 @@
+//! Changes of disks and interfaces (C202): `add:…`, `remove`, or `DEVICE:[ACTION],…`.
+
+use gantry_model::config::DiskTemplate;
+use gantry_model::ids::DiskUuid;
+use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, DiskValues, NicRequest};
+
+use super::ParseError;
+use super::disk::{disk_mode, disk_name, disk_size};
+use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use super::nic::nic_values;
+
+fn action_of(word: &str) -> Option<DeviceAction> {
+    match word {
+        "add" => Some(DeviceAction::Add),
+        "modify" => Some(DeviceAction::Modify),
+        "remove" => Some(DeviceAction::Remove),
+        "attach" => Some(DeviceAction::Attach),
+        "detach" => Some(DeviceAction::Detach),
+        _ => None,
+    }
+}
+
+fn change<V>(
+    text: &str,
+    values: impl FnOnce(KeyValues) -> Result<V, ParseError>,
+) -> Result<DeviceChange<V>, ParseError> {
+    let (name, mut pairs) = parse_named_key_values(text)?;
+    let bare =
+        |(key, value): &(String, KeyValue)| action_of(key).filter(|_| *value == KeyValue::True);
+    let mut actions: Vec<DeviceAction> = pairs.iter().filter_map(bare).collect();
+    pairs.retain(|pair| bare(pair).is_none());
+    actions.extend(action_of(&name));
+    let device = if action_of(&name).is_some() { DeviceRef::LAST } else { DeviceRef::new(&name) };
+    let action = match actions.as_slice() {
+        [] => DeviceAction::Modify,
+        [action] => *action,
+        _ => {
+            return Err(ParseError::new("change", text, "with only one action, such as add"));
+        }
+    };
+    Ok(DeviceChange { action, device, values: values(pairs)? })
+}
+
+/// Reads one `--net` option of `instance modify`.
+pub fn parse_nic_change(text: &str) -> Result<DeviceChange<NicRequest>, ParseError> {
+    change(text, |pairs| nic_values("interface", pairs)).map_err(ParseError::in_command)
+}
+
+/// Reads one `--disk` option of `instance modify`.
+pub fn parse_disk_change(text: &str) -> Result<DeviceChange<DiskValues>, ParseError> {
+    change(text, disk_values).map_err(ParseError::in_command)
+}
+
+fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
+    let mut values = DiskValues::default();
+    for (key, value) in pairs {
+        let KeyValue::Text(value) = value else {
+            return Err(ParseError::new("disk", &key, "of the form key=value"));
+        };
+        match key.as_str() {
+            "size" => values.size = Some(disk_size(&value)?),
+            "mode" => values.mode = Some(disk_mode(&value)?),
+            "name" => values.name = Some(disk_name(&value)?.unwrap_or(value)),
+            "vg" => values.vg = Some(value),
+            "metavg" => values.metavg = Some(value),
+            "spindles" => values.spindles = Some(super::disk::spindles(&value)?),
+            "dev_type" => {
+                let unknown = || ParseError::new("dev_type", &value, "a disk template");
+                values.dev_type = Some(DiskTemplate::from_word(&value).ok_or_else(unknown)?);
+            }
+            "uuid" => {
+                let uuid = value.parse().map_err(|_| ParseError::new("disk", &value, "a UUID"))?;
+                values.uuid = Some(DiskUuid(uuid));
+            }
+            _ => {
+                let known = "size, mode, name, vg, metavg, spindles, dev_type, uuid";
+                return Err(ParseError::unknown_key("disk".into(), &key, known));
+            }
+        }
+    }
+    Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: C202
+    #[test]
+    fn short_forms_mean_the_last_device_or_a_modification() {
+        for (short, long) in [
+            ("add:size=1G", "-1:add,size=1024"),
+            ("remove", "-1:remove"),
+            ("data:mode=ro", "data:modify,mode=ro"),
+        ] {
+            assert_eq!(
+                parse_disk_change(short).expect(short),
+                parse_disk_change(long).expect(long)
+            );
+        }
+        assert!(parse_disk_change("add:remove").is_err());
+    }
+}

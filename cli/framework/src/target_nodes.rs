@@ -1,0 +1,93 @@
+//! The nodes that a command is sent to, and how their outputs are shown.
+
+use std::collections::BTreeSet;
+
+use gantry_client::views::NodeView;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::{GroupName, NodeName};
+use gantry_model::query::{ListedRole, Resource};
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+
+/// A node that is not marked offline.
+pub struct Reached {
+    pub uuid: NodeUuid,
+    pub name: NodeName,
+}
+
+/// Which nodes.
+#[derive(Clone, Debug, clap::Args)]
+pub struct NodesArgs {
+    /// Only this node; can be repeated
+    #[arg(short, long = "node", value_name = "NODE")]
+    pub nodes: Vec<NodeName>,
+    /// Only the nodes of this group
+    #[arg(short = 'g', long, value_name = "GROUP")]
+    pub node_group: Option<GroupName>,
+}
+
+impl NodesArgs {
+    /// The master comes last, as in Ganeti. Says which nodes are left out.
+    pub async fn find(&self, ctx: &mut Context<'_>) -> Result<Vec<Reached>, CommandError> {
+        let client = ctx.client().await?;
+        let mut group = None;
+        if let Some(name) = &self.node_group {
+            let typed = [name.to_string()];
+            group = client.column::<GroupName>(Resource::Group, "name", &typed).await?.pop();
+        }
+        let names: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
+        ctx.typed(Resource::Node, &names);
+        let mut nodes: Vec<NodeView> = client.list(&names).await?;
+        if let Some(group) = &group {
+            nodes.retain(|node| node.group == *group);
+        }
+        let offline: Vec<&str> =
+            nodes.iter().filter(|node| node.offline).map(|node| node.name.as_str()).collect();
+        if !offline.is_empty() {
+            ctx.warn(&format!("Note: skipping offline node(s): {}", offline.join(", ")))?;
+        }
+        let mut seen = BTreeSet::new();
+        nodes.retain(|node| !node.offline && seen.insert(node.uuid));
+        if nodes.is_empty() {
+            return Err(CommandError::argument("no online node is selected"));
+        }
+        nodes.sort_by_key(|node| node.role == ListedRole::Master);
+        Ok(nodes.into_iter().map(|node| Reached { uuid: node.uuid, name: node.name }).collect())
+    }
+}
+
+/// The line between the outputs of two nodes.
+pub const RULE: &str = "------------------------------------------------";
+
+/// Prints what a program said on a node; `prefixed` puts the node's name before each line.
+pub fn show_output(
+    ctx: &mut Context<'_>,
+    node: &NodeName,
+    output: &str,
+    prefixed: bool,
+) -> Result<(), CommandError> {
+    let prefix = if prefixed { format!("{node}: ") } else { String::new() };
+    if !prefixed {
+        ctx.say(&format!("node: {node}"))?;
+    }
+    output.lines().try_for_each(|line| ctx.say(&format!("{prefix}{line}")))
+}
+
+/// Fails if there are nodes for which an error has been printed.
+pub fn all_done(failed: &[impl ToString], what: &str) -> Result<(), CommandError> {
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<String> = failed.iter().map(ToString::to_string).collect();
+    let text = format!("Failure: {what} {}", names.join(", "));
+    Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
+}
+
+/// Why a node did not do what it was asked.
+pub fn why_not(error: &gantry_client::ClientError) -> String {
+    match error {
+        gantry_client::ClientError::Ask { source, .. } => source.reason(),
+        _ => error.fault().map_or_else(|| error.to_string(), |fault| fault.one_line()),
+    }
+}

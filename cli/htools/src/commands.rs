@@ -1,0 +1,146 @@
+//! Moves as commands of Ganeti, in sets of jobs that can run at the same time.
+
+use std::path::Path;
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::balance::Step;
+use gantry_placement::cluster::{Cluster, Move};
+use gantry_placement::index::NodeIdx;
+
+use super::outcome::{file_error, say, show};
+
+/// The script that `-CFILE` writes begins so.
+const SCRIPT_HEAD: &str = "#!/bin/sh
+
+# Auto-generated script for executing cluster rebalancing
+
+# To stop, touch the file /tmp/stop-htools
+
+set -e
+
+check() {
+  if [ -f /tmp/stop-htools ]; then
+    echo 'Stop requested, exiting'
+    exit 0
+  fi
+}
+
+";
+
+/// A move in letters, and its commands without `gnt-instance`. The name is that of the instance as
+/// it should stand there; `suffix` is left out of names of nodes.
+pub(super) fn move_text(
+    cluster: &Cluster,
+    step: &Step,
+    instance: &str,
+    suffix: &str,
+) -> (String, Vec<String>) {
+    let node = |node: NodeIdx| {
+        let name = cluster.description.node(node).name.as_str();
+        name.strip_suffix(suffix).unwrap_or(name).to_owned()
+    };
+    let runs = cluster.description.instance(step.instance).status.is_running();
+    let verb = if runs { "migrate" } else { "failover" };
+    let migrate = || format!("{verb} -f {instance}");
+    let replace = |to: &str| format!("replace-disks -n {to} {instance}");
+    match step.how {
+        Move::Failover => ("f".to_owned(), vec![migrate()]),
+        Move::FailoverToAny(to) => {
+            let to = node(to);
+            (format!("fa:{to}"), vec![format!("{verb} -f -n {to} {instance}")])
+        }
+        Move::FailoverAndReplace(to) => {
+            let to = node(to);
+            (format!("f r:{to}"), vec![migrate(), replace(&to)])
+        }
+        Move::ReplaceSecondary(to) => {
+            let to = node(to);
+            (format!("r:{to}"), vec![replace(&to)])
+        }
+        Move::ReplaceAndFailover(to) => {
+            let to = node(to);
+            (format!("r:{to} f"), vec![replace(&to), migrate()])
+        }
+        Move::ReplacePrimary(to) => {
+            let to = node(to);
+            (format!("f r:{to} f"), vec![migrate(), replace(&to), migrate()])
+        }
+        Move::ReplaceBoth(primary, secondary) => {
+            let (primary, secondary) = (node(primary), node(secondary));
+            let commands = vec![replace(&primary), migrate(), replace(&secondary)];
+            (format!("r:{primary} f r:{secondary}"), commands)
+        }
+    }
+}
+
+/// A move with its commands.
+#[derive(Clone, Debug)]
+pub(super) struct Job {
+    pub(super) step: Step,
+    pub(super) commands: Vec<String>,
+}
+
+impl Job {
+    fn nodes(&self) -> impl Iterator<Item = NodeIdx> {
+        self.step.from.nodes().chain(self.step.to.nodes())
+    }
+}
+
+/// Cuts moves into sets: those that follow each other and have no node in common. It begins at the
+/// end, as Ganeti's tools do, so that the last sets are the large ones.
+pub(super) fn job_sets(jobs: Vec<Job>) -> Vec<Vec<Job>> {
+    let mut sets: Vec<Vec<Job>> = Vec::new();
+    let mut busy: Vec<NodeIdx> = Vec::new();
+    for job in jobs.into_iter().rev() {
+        match sets.last_mut() {
+            Some(set) if !job.nodes().any(|node| busy.contains(&node)) => {
+                busy.extend(job.nodes());
+                set.push(job);
+            }
+            _ => {
+                busy = job.nodes().collect();
+                sets.push(vec![job]);
+            }
+        }
+    }
+    sets.iter_mut().for_each(|set| set.reverse());
+    sets.reverse();
+    sets
+}
+
+/// Sets of jobs as a script.
+pub(super) fn script(sets: &[Vec<Job>]) -> String {
+    let mut text = String::new();
+    for (at, set) in sets.iter().enumerate() {
+        let number = at + 1;
+        text.push_str(&format!("\necho jobset {number}, {} jobs\n", set.len()));
+        for (at, job) in set.iter().enumerate() {
+            text.push_str(&format!("  echo job {number}/{}\n  check\n", at + 1));
+            for command in &job.commands {
+                text.push_str(&format!("  gnt-instance {command}\n"));
+            }
+        }
+    }
+    text
+}
+
+/// Prints commands, or writes them to a file.
+pub(super) fn write_commands(
+    ctx: &mut Context<'_>,
+    path: Option<&Path>,
+    title: &str,
+    script: &str,
+) -> Result<(), CommandError> {
+    let Some(path) = path else { return Ok(()) };
+    if path == Path::new("-") {
+        let mut text = format!("\n{title}\n");
+        for line in script.lines().filter(|line| *line != "  check") {
+            text.push_str(&format!("  {line}\n"));
+        }
+        return show(ctx, &text);
+    }
+    std::fs::write(path, format!("{SCRIPT_HEAD}{script}"))
+        .map_err(|why| file_error("write", path, why))?;
+    say(ctx, &format!("The commands have been written to file '{}'", path.display()))
+}

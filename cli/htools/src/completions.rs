@@ -1,0 +1,30 @@
+//! What `--help-completion` prints: each option with the kind of its value, as Ganeti's own
+//! completion reads it.
+
+use clap::{Arg, Command, ValueHint};
+
+/// All options of a tool, then its arguments.
+pub fn completions(command: &Command) -> String {
+    let options = command.get_arguments().filter(|arg| !arg.is_positional());
+    let mut text: String = options.map(option).collect();
+    if command.get_positionals().any(|arg| !arg.is_hide_set()) {
+        text.push_str("file 0 none\n");
+    }
+    text
+}
+
+fn option(arg: &Arg) -> String {
+    let short = arg.get_short().map(|short| format!("-{short}"));
+    let long = arg.get_long().map(|long| format!("--{long}"));
+    let names: Vec<String> = short.into_iter().chain(long).collect();
+    let choices: Vec<String> =
+        arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
+    let kind = match (arg.get_action().takes_values(), arg.get_value_hint()) {
+        (false, _) => "none".to_owned(),
+        (true, ValueHint::FilePath) => "file".to_owned(),
+        (true, ValueHint::DirPath) => "dir".to_owned(),
+        (true, _) if !choices.is_empty() => format!("choices={}", choices.join(",")),
+        (true, _) => "string".to_owned(),
+    };
+    format!("{} {kind}\n", names.join(","))
+}

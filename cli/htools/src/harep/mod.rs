@@ -1,0 +1,352 @@
+//! `harep` (rows C288, S203 to S220, V80 to V87): takes each broken instance one step further.
+//!
+//! All its state is in tags, so any run can continue what another has begun.
+
+mod diagnosis;
+mod tags;
+
+use std::collections::BTreeMap;
+
+use gantry_client::views::NodeView;
+use gantry_client::{Client, View};
+use gantry_framework::context::Context;
+use gantry_framework::error::text::error_lines;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_framework::jobs::{Place, failure_of, follow, is_success};
+use gantry_framework::options::OpOptions;
+use gantry_model::config::{AdminState, DiskTemplate};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::JobId;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::NewJob;
+use gantry_model::names::{GroupName, InstanceName, NodeName};
+use gantry_model::opcodes::{Expected, OpRequest, Reason};
+use gantry_model::query::{DiskHealth, Resource};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::diagnosis::{Mark, Patient, diagnose};
+use self::tags::{Kind, Policy, Repair, Stage};
+
+/// Repair instances as far as their tags allow
+///
+/// Run it every few minutes; each run takes a broken instance one step further. Nothing is repaired
+/// without the tag ganeti:watcher:autorepair:TYPE on the instance, its group or the cluster. TYPE
+/// is fix-storage, migrate, failover or reinstall, and each allows those before it. reinstall
+/// abandons the data of an instance whose nodes are all offline.
+///
+/// Example: gantry placement harep --dry-run
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Ignored: the cluster of this node is repaired anyway
+    #[arg(
+        short = 'L', long, value_name = "SOCKET",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    luxi: Option<String>,
+    /// Seconds that a repair waits, so that its tag is set before it locks the instance
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0, value_parser = delay_argument)]
+    job_delay: f64,
+    /// Show the repairs and tags, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("it must be a number from 0 to 3600")]
+struct InvalidDelay;
+
+fn delay_argument(text: &str) -> Result<f64, InvalidDelay> {
+    let seconds = text.parse().ok().filter(|seconds| (0.0..=3600.0).contains(seconds));
+    seconds.ok_or(InvalidDelay)
+}
+
+const HEALTHY: &str = "Healthy";
+const NEEDS_REPAIR: &str = "Needs repair";
+const PENDING: &str = "Pending repair";
+const FAILED: &str = "Failure";
+
+#[derive(Deserialize)]
+struct InstanceCondition {
+    name: InstanceName,
+    tags: Vec<String>,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "pnode.group")]
+    group: GroupName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    disk_template: DiskTemplate,
+    disk_health: Option<DiskHealth>,
+    admin_state: AdminState,
+    os: Option<String>,
+    snapshots: Vec<String>,
+}
+
+impl View for InstanceCondition {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+#[derive(Deserialize)]
+struct TaggedGroup {
+    name: GroupName,
+    tags: Vec<String>,
+}
+
+impl View for TaggedGroup {
+    const RESOURCE: Resource = Resource::Group;
+}
+
+struct Run<'a, 'b> {
+    ctx: &'a mut Context<'b>,
+    args: Args,
+    now_s: u64,
+    marks: BTreeMap<NodeName, Mark>,
+}
+
+fn refusal(text: impl ToString) -> CommandError {
+    Fault::new(FaultCode::WrongState, text.to_string()).into()
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    let of_cluster = client.cluster().await?.cluster.tags;
+    let groups: Vec<TaggedGroup> = client.list(&[]).await?;
+    let marks = marks(&client).await?;
+    let instances: Vec<InstanceCondition> = client.list(&[]).await?;
+    let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks };
+    let (mut of_groups, mut counts, mut states) = (BTreeMap::new(), BTreeMap::new(), json!({}));
+    run.end_suspensions(("cluster", None), &of_cluster).await?;
+    for group in groups {
+        run.end_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags).await?;
+        of_groups.insert(group.name, group.tags);
+    }
+    let mut is_good = true;
+    for instance in &instances {
+        let name = instance.name.as_str();
+        let of_group = of_groups.get(&instance.group).map_or(&[][..], Vec::as_slice);
+        // One instance must not keep the others from being repaired.
+        let state = match run.look_at(instance, [of_group, &of_cluster]).await {
+            Ok(state) => state,
+            Err(error) => {
+                is_good = false;
+                run.ctx
+                    .warn(&format!("Instance {name}: {}", error_lines(&error, false).join("\n")))?;
+                FAILED
+            }
+        };
+        *counts.entry(state).or_insert(0_usize) += 1;
+        states[name] = json!(state);
+    }
+    ctx.set_document(json!({ "instances": states }));
+    let rule = "---------------------";
+    ctx.say(&format!("{rule}\nInstance status count\n{rule}"))?;
+    counts.iter().try_for_each(|(state, count)| ctx.say(&format!("{state}: {count}")))?;
+    match is_good {
+        true => Ok(()),
+        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    }
+}
+
+async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError> {
+    let mut all = BTreeMap::new();
+    for node in client.list::<NodeView>(&[]).await? {
+        let mark = if node.offline {
+            Mark::Offline
+        } else if node.drained {
+            Mark::Drained
+        } else {
+            Mark::Online
+        };
+        all.insert(node.name, mark);
+    }
+    Ok(all)
+}
+
+/// The kind and the name of something with tags.
+type Object<'a> = (&'a str, Option<&'a str>);
+
+impl Run<'_, '_> {
+    /// Reads a broken instance again first: the repairs before it may have taken long.
+    async fn look_at(
+        &mut self,
+        instance: &InstanceCondition,
+        inherited: [&[String]; 2],
+    ) -> Result<&'static str, CommandError> {
+        if self.needs(instance).is_none() {
+            return self.step(instance, inherited).await;
+        }
+        let client = self.ctx.client().await?;
+        self.marks = marks(&client).await?;
+        let fresh: InstanceCondition = client.get(instance.name.as_str()).await?;
+        self.step(&fresh, inherited).await
+    }
+
+    /// Takes one instance one step further, and says how it stands then.
+    async fn step(
+        &mut self,
+        instance: &InstanceCondition,
+        [of_group, of_cluster]: [&[String]; 2],
+    ) -> Result<&'static str, CommandError> {
+        let name = instance.name.as_str();
+        let tags = instance.tags.as_slice();
+        let policy = tags::policy([tags, of_group, of_cluster], self.now_s);
+        self.end_suspensions(("instance", Some(name)), tags).await?;
+        let last = match tags::current(tags).map_err(refusal)? {
+            Some(Repair { stage: Stage::Failure, .. }) => return Ok(FAILED),
+            Some(repair) if repair.stage == Stage::Pending => {
+                return self.conclude(name, tags, repair).await;
+            }
+            last => last,
+        };
+        let Some((kind, ops)) = self.needs(instance) else { return Ok(HEALTHY) };
+        let (word, id) = (kind.as_str(), uuid::Uuid::new_v4().to_string());
+        let mut repair =
+            Repair { kind, id, at_s: self.now_s, stage: Stage::Pending, jobs: Vec::new() };
+        match policy {
+            Policy::UpTo(most) if kind <= most => {
+                self.ctx.say(&format!("Executing {word} repair on {name}"))?;
+                repair.jobs.extend(self.begin(name, kind, &ops).await?);
+                self.record(name, tags, &repair).await?;
+                return Ok(PENDING);
+            }
+            Policy::UpTo(most) => {
+                self.ctx.say(&format!(
+                    "Not performing a repair of type {word} on {name} because only repairs up to \
+                     {} are allowed",
+                    most.as_str()
+                ))?;
+                repair.stage = Stage::NotPermitted;
+                if last.is_none_or(|last| (last.kind, last.stage) != (kind, repair.stage)) {
+                    self.record(name, tags, &repair).await?;
+                }
+            }
+            Policy::Suspended => self.ctx.say(&format!("Not repairing {name}: it is suspended"))?,
+            Policy::NotEnabled => {
+                self.ctx.say(&format!("Not repairing {name}: no tag allows it"))?;
+            }
+        }
+        Ok(NEEDS_REPAIR)
+    }
+
+    fn needs(&self, instance: &InstanceCondition) -> Option<(Kind, Vec<Value>)> {
+        let mark = |node: &NodeName| self.marks.get(node).copied().unwrap_or(Mark::Online);
+        diagnose(&Patient {
+            name: instance.name.as_str(),
+            template: instance.disk_template,
+            primary: mark(&instance.primary),
+            secondary: instance.secondaries.first().map(mark),
+            disk_health: instance.disk_health,
+            should_run: instance.admin_state == AdminState::Up,
+            can_reinstall: instance.os.is_some() && instance.snapshots.is_empty(),
+        })
+    }
+
+    /// Records the result of a pending repair, if its jobs have ended.
+    async fn conclude(
+        &mut self,
+        name: &str,
+        tags: &[String],
+        repair: Repair,
+    ) -> Result<&'static str, CommandError> {
+        let jobs = self.ctx.client().await?.jobs(repair.jobs.clone()).await?;
+        if jobs.iter().any(|job| !job.status().is_final()) {
+            return Ok(PENDING);
+        }
+        let (stage, state) = match jobs.iter().all(|job| job.status() == JobStatus::Success) {
+            true => (Stage::Success, HEALTHY),
+            false => (Stage::Failure, FAILED),
+        };
+        self.ctx.say(&format!("Moving {name} from {PENDING:?} to {state:?}"))?;
+        self.record(name, tags, &Repair { stage, at_s: self.now_s, ..repair }).await?;
+        Ok(state)
+    }
+
+    /// Replaces the tags of earlier repairs.
+    async fn record(
+        &mut self,
+        name: &str,
+        tags: &[String],
+        repair: &Repair,
+    ) -> Result<(), CommandError> {
+        let tag = repair.tag();
+        self.ctx.say(&format!(">>> Adding the following tag to {name}:\n{tag:?}"))?;
+        let add =
+            json!({ "OP_ID": "OP_TAGS_SET", "kind": "instance", "name": name, "tags": [tag] });
+        self.complete(add).await?;
+        let old = tags.iter().filter(|tag| Repair::of_tag(tag).is_some());
+        self.remove(("instance", Some(name)), old.collect()).await
+    }
+
+    async fn end_suspensions(
+        &mut self,
+        object: Object<'_>,
+        tags: &[String],
+    ) -> Result<(), CommandError> {
+        let over = tags.iter().filter(|tag| tags::has_expired(tag, self.now_s) == Some(true));
+        self.remove(object, over.collect()).await
+    }
+
+    async fn remove(
+        &mut self,
+        (kind, name): Object<'_>,
+        tags: Vec<&String>,
+    ) -> Result<(), CommandError> {
+        if tags.is_empty() {
+            return Ok(());
+        }
+        self.ctx.say(&format!(">>> Removing the following tags from {}:", name.unwrap_or(kind)))?;
+        tags.iter().try_for_each(|tag| self.ctx.say(&format!("{tag:?}")))?;
+        self.complete(json!({ "OP_ID": "OP_TAGS_DEL", "kind": kind, "name": name, "tags": tags }))
+            .await
+    }
+
+    /// Runs one opcode to its end.
+    async fn complete(&mut self, op: Value) -> Result<(), CommandError> {
+        if self.args.dry_run {
+            return Ok(());
+        }
+        let Some(job) = self.submit(vec![self.request(&op)?]).await? else { return Ok(()) };
+        let client = self.ctx.client().await?;
+        let end = follow(self.ctx, &client, (job, Place::ALONE), true).await?;
+        if is_success(&end) { Ok(()) } else { Err(refusal(failure_of(end))) }
+    }
+
+    /// Submits the job of a repair; `None` in a dry run, which prints it instead.
+    async fn begin(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        ops: &[Value],
+    ) -> Result<Option<JobId>, CommandError> {
+        if self.args.dry_run {
+            return self.ctx.say(&format!("jobs: {}", json!([ops]))).map(|()| None);
+        }
+        let mut job = Vec::new();
+        for op in ops {
+            job.push(self.request(op)?);
+        }
+        // The node may be back, or another run may have been faster, when the job gets its turn.
+        if let Some(first) = job.first_mut().filter(|_| kind != Kind::FixStorage) {
+            let (instance, offline) = (name.parse().map_err(refusal)?, kind != Kind::Migrate);
+            first.common.expected.push(Expected::PrimaryOut { instance, offline });
+        }
+        if self.args.job_delay > 0.0 {
+            let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": self.args.job_delay });
+            job.insert(0, self.request(&delay)?);
+        }
+        self.submit(job).await
+    }
+
+    fn request(&self, op: &Value) -> Result<OpRequest, CommandError> {
+        let op = OpRequest::from_ganeti(op).map_err(refusal)?;
+        let mut request = self.ctx.request(op, &OpOptions::default());
+        let (source, text) = ("harep".to_owned(), "automatic repair".to_owned());
+        request.common.reason.push(Reason { source, text, at_ns: self.now_s * 1_000_000_000 });
+        Ok(request)
+    }
+
+    async fn submit(&mut self, ops: Vec<OpRequest>) -> Result<Option<JobId>, CommandError> {
+        Ok(self.ctx.client().await?.submit(vec![NewJob { ops }]).await?.pop().transpose()?)
+    }
+}

@@ -1,0 +1,192 @@
+//! Where the moves come from.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::parse::duration::parse_duration;
+use gantry_placement::balance::{BalanceOptions, Steepest, Step};
+use gantry_placement::cluster::{Cluster, Layout};
+use gantry_placement::plan::{PlanOptions, Schedule, Watcher, plan, schedule};
+use tokio::time::{Instant, sleep_until};
+
+use super::report::Lines;
+use super::{Chosen, Start};
+use crate::arguments::{above_zero, not_negative};
+use crate::outcome::{error, say};
+
+/// Said when Ctrl-C ends the search.
+const INTERRUPTED: &str = "Interrupted: these are the best moves so far.";
+
+/// Between two looks at how far the search is.
+const STATUS_EVERY: Duration = Duration::from_millis(250);
+
+/// How moves are chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+enum Algorithm {
+    /// The cheapest moves to a balance that is as good as hbal's, or better.
+    #[default]
+    Cheapest,
+    /// The same moves as Ganeti's hbal: always the one that lowers the score the most.
+    Hbal,
+}
+
+/// Under which its options stand in the help.
+const HEADING: &str = "How the moves are found";
+
+/// How the search for moves goes.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct AlgorithmArgs {
+    /// How to choose the moves
+    #[arg(help_heading = HEADING, long, value_enum, default_value_t)]
+    algorithm: Algorithm,
+    /// Continue while the score improves by this much per GiB copied, times the number of nodes,
+    /// instead of stopping where hbal does; 0 finds the best score at any cost
+    #[arg(help_heading = HEADING, long, value_name = "WEIGHT", value_parser = not_negative)]
+    cost_weight: Option<f64>,
+    /// Stop the search after this time, for example 30s, and use the best moves found so far
+    #[arg(help_heading = HEADING, long, value_name = "TIME", value_parser = parse_duration)]
+    time_limit: Option<gantry_model::units::Millis>,
+    /// Stop the search after this many steps, so that the result is the same on every machine
+    #[arg(help_heading = HEADING, long, value_name = "N")]
+    max_steps: Option<usize>,
+    /// Starting point of the search
+    #[arg(help_heading = HEADING, long, value_name = "N", default_value_t = 0)]
+    seed: u64,
+    /// Copying speed of a node in MiB per second, to estimate how long the moves take
+    #[arg(
+        help_heading = HEADING,
+        long, value_name = "MIB", default_value_t = 100.0, value_parser = above_zero
+    )]
+    bandwidth: f64,
+}
+
+/// Moves, and where they lead.
+pub(super) struct Solution {
+    pub(super) steps: Vec<Step>,
+    pub(super) layout: Layout,
+    /// Which moves run at the same time, if that is not as hbal has it.
+    pub(super) schedule: Option<Schedule>,
+    /// Whether Ctrl-C ended the search.
+    pub(super) is_cut: bool,
+}
+
+/// What the search and those who wait for it tell each other.
+#[derive(Debug, Default)]
+struct Watched {
+    is_over: AtomicBool,
+    permille: AtomicUsize,
+}
+
+impl Watcher for Watched {
+    fn should_stop(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn progress(&self, n_visits: usize, n_visits_max: usize, _: f64) {
+        let permille = 1000 * n_visits / n_visits_max.max(1);
+        self.permille.store(permille, Ordering::Relaxed);
+    }
+}
+
+/// Whether Ctrl-C was pressed; does not wait for it. After a yes it must not be asked again.
+pub(super) async fn is_interrupted(ctx: &mut Context<'_>) -> bool {
+    tokio::select! {
+        biased;
+        () = &mut ctx.io.interrupt => true,
+        () = tokio::task::yield_now() => false,
+    }
+}
+
+impl AlgorithmArgs {
+    /// Finds moves, and may print them.
+    pub(super) async fn solve(
+        &self,
+        ctx: &mut Context<'_>,
+        cluster: &Arc<Cluster>,
+        start: &Start,
+        chosen: &Chosen,
+        options: &BalanceOptions,
+        shows: bool,
+    ) -> Result<Solution, CommandError> {
+        let lines = Lines::new(cluster, chosen);
+        if self.algorithm == Algorithm::Hbal {
+            let mut steepest = Steepest::new(cluster, start.layout.clone(), &chosen.nodes, options);
+            let (mut steps, mut is_cut) = (Vec::new(), false);
+            while let Some(step) = steepest.step() {
+                steps.push(step);
+                if shows {
+                    say(ctx, &lines.line(cluster, &step, steps.len()))?;
+                }
+                is_cut = is_interrupted(ctx).await;
+                if is_cut {
+                    ctx.warn(INTERRUPTED)?;
+                    break;
+                }
+            }
+            return Ok(Solution { steps, layout: steepest.layout, schedule: None, is_cut });
+        }
+        let (steps, layout, is_cut) = self.search(ctx, cluster, start, chosen, options).await?;
+        let nodes = &chosen.nodes;
+        let schedule = schedule(cluster, &start.layout, nodes, &steps, options, self.bandwidth);
+        let steps: Vec<Step> = schedule.sets.iter().flatten().copied().collect();
+        if shows {
+            lines.say_all(ctx, cluster, &steps)?;
+        }
+        Ok(Solution { steps, layout, schedule: Some(schedule), is_cut })
+    }
+
+    /// Searches on other threads; time and Ctrl-C end it.
+    async fn search(
+        &self,
+        ctx: &mut Context<'_>,
+        cluster: &Arc<Cluster>,
+        start: &Start,
+        chosen: &Chosen,
+        options: &BalanceOptions,
+    ) -> Result<(Vec<Step>, Layout, bool), CommandError> {
+        let options = PlanOptions {
+            balance: options.clone(),
+            cost_weight: self.cost_weight,
+            n_visits_max: self.max_steps,
+            seed: self.seed,
+        };
+        let watched = Arc::new(Watched::default());
+        let (cluster, layout, nodes) =
+            (Arc::clone(cluster), start.layout.clone(), chosen.nodes.clone());
+        let watcher = Arc::clone(&watched);
+        let mut search = tokio::task::spawn_blocking(move || {
+            let plan = plan(&cluster, &layout, &nodes, &options, &*watcher);
+            (plan.steps, plan.layout)
+        });
+        let mut is_cut = false;
+        let stop = || watched.is_over.store(true, Ordering::Relaxed);
+        let end = self.time_limit.map(|limit| Instant::now() + Duration::from_millis(limit.0));
+        let is_watched = ctx.io.stderr_is_terminal && !ctx.json();
+        let mut next = Instant::now() + STATUS_EVERY;
+        loop {
+            let is_over = watched.should_stop();
+            tokio::select! {
+                biased;
+                found = &mut search => {
+                    ctx.clear_status()?;
+                    let found = found.map(|(steps, layout)| (steps, layout, is_cut));
+                    return found.map_err(|why| error(format_args!("the search failed: {why}")));
+                }
+                () = &mut ctx.io.interrupt, if !is_cut => {
+                    stop();
+                    is_cut = true;
+                    ctx.warn(INTERRUPTED)?;
+                }
+                () = sleep_until(end.unwrap_or(next)), if end.is_some() && !is_over => stop(),
+                () = sleep_until(next), if is_watched => {
+                    let done = watched.permille.load(Ordering::Relaxed) / 10;
+                    ctx.show_status(&format!("looking for moves: {done} %"))?;
+                    next = Instant::now() + STATUS_EVERY;
+                }
+            }
+        }
+    }
+}

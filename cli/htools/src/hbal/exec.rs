@@ -1,0 +1,180 @@
+//! Carrying moves out (`-X`): one set of jobs after the other, each when the one before has ended.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::jobs::run_named;
+use gantry_framework::options::{OpOptions, SubmitArgs};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::NewJob;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{InstanceMigrate, InstanceReplaceDisks, OpCode, ReplaceMode};
+use gantry_placement::balance::{BalanceOptions, Step};
+use gantry_placement::cluster::{Cluster, Move};
+use gantry_placement::index::InstanceIdx;
+
+use super::algorithm::{Solution, is_interrupted};
+use super::report::Lines;
+use super::{Args, Chosen, Start};
+use crate::commands::Job;
+use crate::outcome::{error, say};
+
+/// Most searches for moves that the cluster accepts. Each leaves out the instances that it would
+/// not have moved after the last one, so a second is rare. Lower gives up where few instances can
+/// move; higher keeps a cluster busy that refuses everything.
+const SEARCHES_MAX: usize = 10;
+
+/// Refuses what cannot be carried out before anything is looked for.
+pub(super) fn check(args: &Args) -> Result<(), CommandError> {
+    match args.exec && !args.source.is_own() {
+        true => Err(error("hbal: Execution of commands possible only on LUXI")),
+        false => Ok(()),
+    }
+}
+
+/// The opcodes of a move. A guest that runs is migrated and never restarted, as it was announced.
+pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
+    let instance = cluster.description.instance(step.instance);
+    let name = InstanceName::new(&instance.name).map_err(error)?;
+    let node = |node| NodeName::new(&cluster.description.node(node).name).map_err(error);
+    let allow_failover = !instance.status.is_running();
+    let migrate = |target_node| {
+        OpCode::from(InstanceMigrate {
+            target_node,
+            allow_failover,
+            ..InstanceMigrate::new(name.clone())
+        })
+    };
+    let replace = |to| {
+        Ok::<_, CommandError>(OpCode::from(InstanceReplaceDisks {
+            instance_name: name.clone(),
+            mode: ReplaceMode::NewSecondary,
+            disks: Vec::new(),
+            remote_node: Some(node(to)?),
+            iallocator: None,
+            early_release: false,
+            ignore_ipolicy: false,
+        }))
+    };
+    Ok(match step.how {
+        Move::Failover => vec![migrate(None)],
+        Move::FailoverToAny(to) => vec![migrate(Some(node(to)?))],
+        Move::FailoverAndReplace(to) => vec![migrate(None), replace(to)?],
+        Move::ReplaceSecondary(to) => vec![replace(to)?],
+        Move::ReplaceAndFailover(to) => vec![replace(to)?, migrate(None)],
+        Move::ReplacePrimary(to) => vec![migrate(None), replace(to)?, migrate(None)],
+        Move::ReplaceBoth(one, other) => vec![replace(one)?, migrate(None), replace(other)?],
+    })
+}
+
+/// Finds moves, and prints them once the cluster would accept them.
+pub(super) async fn find_moves(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    cluster: &mut Arc<Cluster>,
+    start: &Start,
+    chosen: &Chosen,
+    options: &BalanceOptions,
+) -> Result<Solution, CommandError> {
+    for _ in 0..SEARCHES_MAX {
+        let solution = args.algorithm.solve(ctx, cluster, start, chosen, options, false).await?;
+        let refused = match solution.is_cut {
+            true => Vec::new(),
+            false => refused(ctx, cluster, &solution.steps).await?,
+        };
+        if refused.is_empty() {
+            Lines::new(cluster, chosen).say_all(ctx, cluster, &solution.steps)?;
+            return Ok(solution);
+        }
+        for (instance, fault) in refused {
+            let name = &cluster.description.instance(instance).name;
+            ctx.warn(&format!("{name} stays where it is: {}", fault.one_line()))?;
+            Arc::make_mut(cluster).pin(instance);
+        }
+    }
+    Err(error("the cluster has refused too many of the moves"))
+}
+
+/// Instances that the cluster would not move now, and why. Only the first opcode of each is
+/// looked at: the others begin where that has led.
+async fn refused(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    steps: &[Step],
+) -> Result<Vec<(InstanceIdx, Fault)>, CommandError> {
+    let client = ctx.client().await?;
+    let (mut seen, mut refused) = (BTreeSet::new(), Vec::new());
+    for step in steps.iter().filter(|step| seen.insert(step.instance)) {
+        let first = opcodes(cluster, step)?.into_iter().take(1);
+        let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
+        let Err(why) = client.plan(NewJob { ops }).await else { continue };
+        match why.fault() {
+            // The moves before it make room.
+            Some(fault) if fault.code == FaultCode::InsufficientResources => {}
+            Some(fault) => refused.push((step.instance, fault.clone())),
+            None => return Err(why.into()),
+        }
+    }
+    Ok(refused)
+}
+
+/// Submits set after set, and waits for each. Ctrl-C ends it after the set that runs.
+pub(super) async fn exec(
+    ctx: &mut Context<'_>,
+    options: &OpOptions,
+    cluster: &Cluster,
+    sets: &[Vec<Job>],
+) -> Result<(), CommandError> {
+    for (set, number) in sets.iter().zip(1..) {
+        if number > 1 && is_interrupted(ctx).await {
+            let n_left = sets.len() + 1 - number;
+            return ctx.warn(&format!("Interrupted: {n_left} sets of jobs were not carried out."));
+        }
+        say(ctx, &format!("Executing jobset {number} of {}, {} jobs", sets.len(), set.len()))?;
+        let mut requests = Vec::with_capacity(set.len());
+        for job in set {
+            let name = cluster.description.instance(job.step.instance).name.clone();
+            let ops = opcodes(cluster, &job.step)?.into_iter().map(|op| ctx.request(op, options));
+            requests.push((name, ops.collect()));
+        }
+        run_named(ctx, requests, SubmitArgs::default(), true).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_placement::cluster::{Layout, Preparation, Rules};
+    use gantry_placement::text::{SameNames, read};
+
+    use super::*;
+
+    #[test]
+    fn a_guest_that_runs_is_migrated_and_never_restarted() {
+        let node = |name: &str| format!("{name}|1000|0|900|1000|900|4|N|g|1\n");
+        let instance =
+            |name: &str, status| format!("{name}|100|100|1|{status}|Y|n1||sharedfile||1\n");
+        let nodes = ["n1", "n2"].map(node).concat();
+        let instances = [instance("up", "running"), instance("down", "ADMIN_down")].concat();
+        let text = format!("g|g|preferred||\n\n{nodes}\n{instances}\n");
+        let description = read(&text, SameNames::Refused).expect("a cluster");
+        let cluster = Cluster::new(description, &Preparation::default()).expect("all known");
+        let layout = Layout::reported(&cluster, Rules::default());
+        let target = cluster.nodes().next_back().expect("two");
+        let restarts: Vec<bool> = cluster
+            .instances()
+            .map(|instance| {
+                let (from, how) = (layout.place(instance), Move::FailoverToAny(target));
+                let step = Step { instance, how, from, to: from, score: 0.0 };
+                let ops = opcodes(&cluster, &step).expect("valid names");
+                let [OpCode::InstanceMigrate(op)] = ops.as_slice() else { panic!("{ops:?}") };
+                let op = op.clone();
+                assert_eq!(op.target_node.expect("any node would do").as_str(), "n2");
+                op.allow_failover
+            })
+            .collect();
+        assert_eq!(restarts, [false, true]);
+    }
+}

@@ -1,0 +1,336 @@
+//! `gantry placement hbal`, `hbal` (C280)
+
+mod algorithm;
+mod exec;
+mod proposal;
+mod report;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{ValueEnum as _, ValueHint};
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_framework::options::{OpOptions, Priority};
+use gantry_placement::balance::BalanceOptions;
+use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
+use gantry_placement::numbers::{fixed, general};
+use gantry_placement::score::{Balance, n1_optimum};
+use gantry_placement::text::SameNames;
+use serde_json::json;
+
+use self::algorithm::AlgorithmArgs;
+pub use self::proposal::propose_moves;
+use self::report::report;
+use super::arguments::{EnoughArgs, LimitArgs, MoveArgs, UseArgs, VerbosityArgs};
+use super::monitoring::MonitoringArgs;
+use super::outcome::{error, no_arguments, say, show};
+use super::saved::save;
+use super::source::{SourceArgs, prepare};
+use super::tables::{metrics, show_instances, show_nodes};
+
+/// Balance the instances of a group across its nodes
+///
+/// Prints the moves that lower the score of the group, and the score after each. With -C, it also
+/// prints the commands for them, in sets that can run at the same time.
+///
+/// The moves reach a balance at least as good as Ganeti's, while copying as little as possible.
+/// --algorithm=hbal prints exactly the same moves as Ganeti's hbal.
+///
+/// Example: gantry placement hbal -t cluster.data -C
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    #[arg(hide = true, help = "Not accepted")]
+    arguments: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Node group to balance (name or UUID); required if there is more than one
+    #[arg(short = 'G', long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Show the nodes before and after, with these fields; with + in front, they are added to the
+    /// default fields
+    #[arg(
+        short = 'p', long, value_name = "FIELD,...",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    print_nodes: Option<String>,
+    /// Show the instances before and after
+    #[arg(long)]
+    print_instances: bool,
+    /// Print the commands for the moves, or write them to a file as a script
+    #[arg(
+        short = 'C', long, value_name = "FILE", value_hint = ValueHint::FilePath,
+        num_args = 0..=1, require_equals = true, default_missing_value = "-"
+    )]
+    print_commands: Option<PathBuf>,
+    /// Save the cluster to FILE.original and FILE.balanced
+    #[arg(short = 'S', long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    save: Option<PathBuf>,
+    /// Draw the nodes before and after, and the moves, to this SVG file
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    svg: Option<PathBuf>,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+    #[command(flatten)]
+    enough: EnoughArgs,
+    #[command(flatten)]
+    moves: MoveArgs,
+    /// Only migrate guests away from offline nodes
+    #[arg(long)]
+    restricted_migration: bool,
+    #[command(flatten)]
+    algorithm: AlgorithmArgs,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    uses: UseArgs,
+    #[command(flatten)]
+    monitoring: MonitoringArgs,
+    /// Carry out the moves
+    #[arg(short = 'X', long)]
+    exec: bool,
+    /// Print or carry out only the first set of jobs
+    #[arg(long)]
+    first_job_group: bool,
+    /// Priority of the jobs
+    #[arg(long, value_name = "PRIORITY", value_parser = priority)]
+    priority: Option<Priority>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("Unknown priority '{name}'")]
+struct UnknownPriority {
+    name: String,
+}
+
+fn priority(text: &str) -> Result<Priority, UnknownPriority> {
+    Priority::from_str(text, false).map_err(|_| UnknownPriority { name: text.to_owned() })
+}
+
+/// The group that is balanced.
+struct Chosen {
+    name: String,
+    nodes: Vec<NodeIdx>,
+    instances: Vec<InstanceIdx>,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    no_arguments(&args.arguments)?;
+    exec::check(&args)?;
+    let verbosity = args.verbosity.level();
+    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
+    let mut preparation = Preparation {
+        kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
+        ..Preparation::default()
+    };
+    args.moves.prepare(&mut preparation);
+    args.uses.prepare(&mut preparation)?;
+    args.monitoring.prepare(ctx, &description, &mut preparation).await?;
+    let original = args.save.is_some().then(|| (description.clone(), preparation.clone()));
+    args.limits.prepare(&mut preparation);
+    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let layout = args.source.layout(&cluster);
+    if verbosity > 1 {
+        say(ctx, &format!("Loaded cluster tags: {}", cluster.description.tags.join(",")))?;
+    }
+    if cluster.instances().len() == 0 {
+        ctx.set_document(json!({"moves": []}));
+        return say(ctx, "Cluster is empty, exiting.");
+    }
+    say_what_was_read(ctx, &cluster, verbosity)?;
+    if args.source.is_own() {
+        say_what_stays(ctx, &cluster)?;
+    }
+    if let Some((description, preparation)) = original {
+        let as_read = Cluster::new(description, &preparation).map_err(error)?.description;
+        let when = ("original", "before balancing");
+        save(ctx, args.save.as_deref(), when, &as_read)?;
+    }
+    let chosen = choose_group(ctx, &cluster, args.group.as_deref())?;
+    let options = args.moves.options(&args.enough, args.restricted_migration);
+    check_group(ctx, &cluster, &layout, &chosen, &options, verbosity)?;
+    balance(ctx, &args, Arc::new(cluster), layout, &chosen, &options).await
+}
+
+fn say_what_was_read(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    verbosity: i32,
+) -> Result<(), CommandError> {
+    let description = &cluster.description;
+    if verbosity > 1 {
+        let split: Vec<&str> = cluster
+            .split_instances()
+            .map(|instance| description.instance(instance).name.as_str())
+            .collect();
+        if !split.is_empty() {
+            ctx.warn("Found instances belonging to multiple node groups:")?;
+            for name in split {
+                ctx.warn(&format!("  {name}"))?;
+            }
+            ctx.warn("These instances will not be moved.")?;
+        }
+    }
+    let (n_nodes, n_instances) = (description.nodes.len(), description.instances.len());
+    say(ctx, &format!("Loaded {n_nodes} nodes, {n_instances} instances"))?;
+    let suffix = cluster.common_suffix();
+    if !suffix.is_empty() && verbosity > 1 {
+        say(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
+    }
+    Ok(())
+}
+
+fn say_what_stays(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), CommandError> {
+    match cluster.description.instances.iter().filter(|instance| instance.is_pinned).count() {
+        0 => Ok(()),
+        n => {
+            let why = "they cannot migrate while they run, or their nodes do not answer";
+            say(ctx, &format!("Instances that stay where they are: {n} ({why})."))
+        }
+    }
+}
+
+fn choose_group(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    wanted: Option<&str>,
+) -> Result<Chosen, CommandError> {
+    let groups = &cluster.description.groups;
+    let chosen = match wanted {
+        Some(name) => {
+            let Some(group) = cluster.description.group_named(name) else {
+                ctx.warn(&format!("Node group {name} not found. Node group list is:"))?;
+                for group in groups {
+                    ctx.warn(&format!("  {}", group.name))?;
+                }
+                return Err(error("Aborting."));
+            };
+            group
+        }
+        None => {
+            let with_nodes = (0..groups.len()).map(GroupIdx::of);
+            let with_nodes: Vec<GroupIdx> =
+                with_nodes.filter(|&group| !cluster.nodes_of(group).is_empty()).collect();
+            match with_nodes.as_slice() {
+                [] => return Err(error("No groups found by splitCluster?!")),
+                &[group] => group,
+                several => {
+                    ctx.warn("Found multiple node groups:")?;
+                    for group in several {
+                        ctx.warn(&format!("  {}", groups[group.at()].name))?;
+                    }
+                    return Err(error("Aborting.").hint("name one of them with -G"));
+                }
+            }
+        }
+    };
+    let is_here = |instance: &InstanceIdx| {
+        let primary = cluster.description.instance(*instance).primary;
+        cluster.capacity(primary).group == chosen
+    };
+    Ok(Chosen {
+        name: groups[chosen.at()].name.clone(),
+        nodes: cluster.nodes_of(chosen),
+        instances: cluster.instances().filter(is_here).collect(),
+    })
+}
+
+fn check_group(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    layout: &Layout,
+    chosen: &Chosen,
+    options: &BalanceOptions,
+    verbosity: i32,
+) -> Result<(), CommandError> {
+    let (n_nodes, n_instances) = (chosen.nodes.len(), chosen.instances.len());
+    say(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
+    say(ctx, &format!("Selected node group: {}", chosen.name))?;
+    let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &chosen.nodes);
+    if verbosity >= 1 {
+        let (n_nodes, n_instances) = (bad_nodes.len(), bad_instances.len());
+        say(
+            ctx,
+            &format!("Initial check done: {n_nodes} bad nodes, {n_instances} bad instances."),
+        )?;
+    }
+    if !bad_nodes.is_empty() {
+        say(
+            ctx,
+            "Cluster is not N+1 happy, continuing but no guarantee that the cluster will end N+1 \
+             happy.",
+        )?;
+    }
+    let violates = |node: &&NodeIdx| !bad_nodes.contains(node) && cluster.violates(layout, **node);
+    let n_violating = chosen.nodes.iter().filter(violates).count();
+    if n_violating > 0 {
+        say(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
+        say(
+            ctx,
+            match options.ignore_soft_errors {
+                true => "Continuing, ignoring soft errors.",
+                false => {
+                    "Continuing, but the set of moves might be too restricted; consider using the \
+                 --ignore-soft-errors option."
+                }
+            },
+        )?;
+    }
+    Ok(())
+}
+
+/// Where the group stands before anything moves.
+struct Start {
+    layout: Layout,
+    score: f64,
+}
+
+async fn balance(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    mut cluster: Arc<Cluster>,
+    layout: Layout,
+    chosen: &Chosen,
+    options: &BalanceOptions,
+) -> Result<(), CommandError> {
+    let Chosen { nodes, instances, .. } = chosen;
+    show_instances(ctx, args.print_instances, "Initial", &cluster, &layout, instances)?;
+    let fields = args.print_nodes.as_deref();
+    show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, nodes)?;
+    let balance = Balance::new(&cluster, &layout, nodes);
+    let (score, optimum) = (balance.score(), n1_optimum(&cluster, &layout, nodes));
+    if args.verbosity.level() > 2 {
+        let metrics = metrics(&balance);
+        show(ctx, &format!("Initial coefficients: overall {}\n{metrics}", fixed(score, 8)))?;
+    } else {
+        say(ctx, &format!("Initial score: {}", fixed(score, 8)))?;
+    }
+    if score - optimum < options.excess_min {
+        ctx.set_document(json!({"initial_score": score, "score": score, "moves": []}));
+        let text = format!(
+            "Cluster is already well balanced (initial score {},\noptimum score due to N+1 \
+             reservations {},\nminimum score {}).\nNothing to do, exiting",
+            general(score),
+            general(optimum),
+            general(options.excess_min),
+        );
+        return say(ctx, &text);
+    }
+    say(ctx, "Trying to minimize the CV...")?;
+    let start = Start { layout, score };
+    let solution = match args.exec {
+        true => exec::find_moves(ctx, args, &mut cluster, &start, chosen, options).await?,
+        false => args.algorithm.solve(ctx, &cluster, &start, chosen, options, true).await?,
+    };
+    let sets = report(ctx, args, &cluster, &start, chosen, &solution)?;
+    match () {
+        () if !args.exec => Ok(()),
+        () if solution.is_cut => ctx.warn("Nothing was carried out: the search was interrupted."),
+        () => {
+            let priority = args.priority.unwrap_or(Priority::Normal).number();
+            let options = OpOptions { dry_run: false, priority };
+            exec::exec(ctx, &options, &cluster, &sets).await
+        }
+    }
+}

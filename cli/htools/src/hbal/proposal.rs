@@ -1,0 +1,98 @@
+//! The moves of `gantry placement hbal`, for the remote API.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_client::Client;
+use gantry_framework::error::text::failure_lines;
+use gantry_framework::error::{CommandError, Failure};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::OpRequest;
+use gantry_placement::balance::Step;
+use gantry_placement::cluster::{Cluster, Layout, Place, Preparation, Rules};
+use gantry_placement::description::Description;
+use gantry_placement::plan::{Cost, PlanOptions, Watcher, plan};
+use gantry_placement::score::Balance;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::outcome::error;
+use crate::own::describe_with;
+
+/// Someone waits for the answer. After this long, it has the best moves so far.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+
+struct Until(Instant);
+
+impl Watcher for Until {
+    fn should_stop(&self) -> bool {
+        Instant::now() >= self.0
+    }
+
+    fn progress(&self, _: usize, _: usize, _: f64) {}
+}
+
+fn shown(cluster: &Cluster, step: &Step) -> Result<Value, CommandError> {
+    let names = |place: Place| {
+        Value::from_iter(place.nodes().map(|node| cluster.description.node(node).name.as_str()))
+    };
+    let fields = |op| {
+        let mut fields = json!(OpRequest::from(op).input_fields());
+        fields.as_object_mut().map(|all| all.remove("reason"));
+        fields
+    };
+    Ok(json!({
+        "instance": cluster.description.instance(step.instance).name,
+        "from": names(step.from),
+        "to": names(step.to),
+        "score": step.score,
+        "ops": Value::from_iter(super::exec::opcodes(cluster, step)?.into_iter().map(fields)),
+    }))
+}
+
+fn search(description: Description, group: &str) -> Result<Value, CommandError> {
+    let preparation = Preparation { kvm_node_memory_mib: 0, ..Preparation::default() };
+    let cluster = Cluster::new(description, &preparation).map_err(error)?;
+    let nodes = cluster.description.group_named(group).map(|it| cluster.nodes_of(it));
+    let (nodes, layout) = (nodes.unwrap_or_default(), Layout::reported(&cluster, Rules::default()));
+    let (mut initial, mut steps) = (0.0, Vec::new());
+    if !nodes.is_empty() && cluster.instances().len() > 0 {
+        initial = Balance::new(&cluster, &layout, &nodes).score();
+        let until = Until(Instant::now() + SEARCH_TIME);
+        steps = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &until).steps;
+    }
+    let cost = Cost::of_all(&cluster, &steps);
+    Ok(json!({
+        "initial_score": initial,
+        "score": steps.last().map_or(initial, |step| step.score),
+        "copied_mib": cost.copied_mib,
+        "migrated_mib": cost.migrated_mib,
+        "moves": steps.iter().map(|step| shown(&cluster, step)).collect::<Result<Value, _>>()?,
+    }))
+}
+
+/// The score of a node group, and the moves that lower it, in the order in which they must run.
+///
+/// It fails when the cluster does not answer, or its master is too new to know all nodes.
+#[must_use]
+pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result<Value, Fault>> {
+    let proposing = async move {
+        let info = client.cluster().await?;
+        if !info.unheard.is_empty() {
+            let text = "the master is new and has not heard from all nodes yet; try again";
+            return Err(Fault::new(FaultCode::TempInsufficientResources, text).into());
+        }
+        let description = describe_with(&client, &info).await?;
+        tokio::task::spawn_blocking(move || search(description, &group)).await.map_err(error)?
+    };
+    let fault = |why: CommandError| {
+        let code = match &*why.error {
+            Failure::Client(_) => FaultCode::NotDelivered,
+            _ => FaultCode::InternalError,
+        };
+        why.fault()
+            .cloned()
+            .unwrap_or_else(|| Fault::new(code, failure_lines(&why.error).join(" ")))
+    };
+    Box::pin(async move { proposing.await.map_err(fault) })
+}

@@ -1,0 +1,203 @@
+//! What is said of a solution.
+
+use std::time::Duration;
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::balance::Step;
+use gantry_placement::cluster::{Cluster, Place};
+use gantry_placement::numbers::fixed;
+use gantry_placement::plan::Cost;
+use gantry_placement::score::{Balance, least_score};
+use serde_json::{Value, json};
+
+use super::algorithm::Solution;
+use super::{Args, Chosen, Start};
+use crate::commands::{Job, job_sets, move_text, script, write_commands};
+use crate::outcome::{say, show};
+use crate::picture::Picture;
+use crate::saved::save;
+use crate::tables::{metrics, show_instances, show_nodes};
+
+/// Lines with moves, whose columns line up.
+pub(super) struct Lines {
+    suffix: String,
+    instance_width: usize,
+    place_width: usize,
+}
+
+impl Lines {
+    pub(super) fn new(cluster: &Cluster, chosen: &Chosen) -> Self {
+        let suffix = cluster.common_suffix();
+        let width = |name: &str| name.strip_suffix(&suffix).unwrap_or(name).chars().count();
+        let description = &cluster.description;
+        let instances = chosen.instances.iter().map(|&idx| width(&description.instance(idx).name));
+        let nodes = chosen.nodes.iter().map(|&idx| width(&description.node(idx).name));
+        let instance_width = instances.max().unwrap_or_default();
+        let place_width = 2 * nodes.max().unwrap_or_default() + 1;
+        Self { suffix, instance_width, place_width }
+    }
+
+    pub(super) fn say_all(
+        &self,
+        ctx: &mut Context<'_>,
+        cluster: &Cluster,
+        steps: &[Step],
+    ) -> Result<(), CommandError> {
+        steps.iter().zip(1..).try_for_each(|(step, n)| say(ctx, &self.line(cluster, step, n)))
+    }
+
+    pub(super) fn line(&self, cluster: &Cluster, step: &Step, number: usize) -> String {
+        let short = |name: &str| name.strip_suffix(&self.suffix).unwrap_or(name).to_owned();
+        let place = |place: Place| {
+            let names = place.nodes().map(|node| short(&cluster.description.node(node).name));
+            names.collect::<Vec<_>>().join(":")
+        };
+        let name = short(&cluster.description.instance(step.instance).name);
+        let (how, _) = move_text(cluster, step, &name, &self.suffix);
+        let (from, to) = (place(step.from), place(step.to));
+        let (score, Self { instance_width, place_width, .. }) = (fixed(step.score, 8), self);
+        format!(
+            "  {number:>3}. {name:<instance_width$} {from:<place_width$} => {to:<place_width$} \
+             {score:>12} a={how}"
+        )
+    }
+}
+
+/// Says what a solution leads to, and gives the commands for it; returns the jobs in their sets.
+pub(super) fn report(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    cluster: &Cluster,
+    start: &Start,
+    chosen: &Chosen,
+    solution: &Solution,
+) -> Result<Vec<Vec<Job>>, CommandError> {
+    let Chosen { nodes, instances, .. } = chosen;
+    let (steps, layout) = (&solution.steps, &solution.layout);
+    let verbosity = args.verbosity.level();
+    let end = Balance::new(cluster, layout, nodes);
+    let (from, to) = (fixed(start.score, 8), fixed(end.score(), 8));
+    match (steps.is_empty(), verbosity > 2) {
+        (true, _) => say(ctx, "No solution found")?,
+        (false, true) => {
+            show(ctx, &format!("Final coefficients:   overall {to}\n{}", metrics(&end)))?;
+        }
+        (false, false) => say(ctx, &format!("Cluster score improved from {from} to {to}"))?,
+    }
+    if verbosity >= 1 {
+        say(ctx, &format!("Solution length={}", steps.len()))?;
+    }
+    let least = least_score(cluster, &start.layout, nodes);
+    if verbosity >= 1 && solution.schedule.is_some() {
+        say(ctx, &format!("Lower bound for the score: {}", fixed(least, 8)))?;
+        say_cost(ctx, cluster, solution)?;
+    }
+    let sets = sets(args, cluster, solution);
+    ctx.set_document(document(cluster, (start.score, end.score(), least), solution, &sets));
+    let title = match args.first_job_group {
+        true => "First set of jobs:",
+        false => "Commands to run to reach the above solution:",
+    };
+    write_commands(ctx, args.print_commands.as_deref(), title, &script(&sets))?;
+    if args.save.is_some() {
+        let balanced = cluster.describe(layout, Some(nodes));
+        save(ctx, args.save.as_deref(), ("balanced", "after balancing"), &balanced)?;
+    }
+    let (from, to) = (fixed(start.score, 2), fixed(end.score(), 2));
+    let title = format!("{}: score {from} to {to}", chosen.name);
+    let states = [("before", &start.layout), ("after", layout)];
+    let picture = Picture { title: &title, cluster, nodes, states: &states, steps };
+    picture.write(ctx, args.svg.as_deref())?;
+    show_instances(ctx, args.print_instances, "Final", cluster, layout, instances)?;
+    let fields = args.print_nodes.as_deref();
+    show_nodes(ctx, fields, "Final cluster", cluster, layout, nodes)?;
+    Ok(sets)
+}
+
+fn say_cost(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    solution: &Solution,
+) -> Result<(), CommandError> {
+    let Some(schedule) = solution.schedule.as_ref().filter(|_| !solution.steps.is_empty()) else {
+        return Ok(());
+    };
+    let cost = Cost::of_all(cluster, &solution.steps);
+    let (copied, migrated) = (gib(cost.copied_mib), gib(cost.migrated_mib));
+    let (n_sets, time) = (schedule.sets.len(), about(schedule.duration));
+    say(
+        ctx,
+        &format!(
+            "Copies {copied} GiB of disks and migrates {migrated} GiB of memory, in {n_sets} sets \
+         of jobs and about {time}",
+        ),
+    )
+}
+
+fn gib(mib: i64) -> i64 {
+    mib.saturating_add(1023) / 1024
+}
+
+/// A duration as people say it.
+fn about(duration: Duration) -> String {
+    let minutes = duration.as_secs().div_ceil(60);
+    match (minutes / 60, minutes % 60) {
+        (0, minutes) => format!("{minutes} min"),
+        (hours, minutes) if hours < 48 => format!("{hours} h {minutes} min"),
+        (hours, _) => format!("{} days", hours.div_ceil(24)),
+    }
+}
+
+fn sets(args: &Args, cluster: &Cluster, solution: &Solution) -> Vec<Vec<Job>> {
+    let suffix = cluster.common_suffix();
+    let job = |&step: &Step| {
+        let name = &cluster.description.instance(step.instance).name;
+        let name = name.strip_suffix(&suffix).unwrap_or(name);
+        Job { step, commands: move_text(cluster, &step, name, &suffix).1 }
+    };
+    let mut sets: Vec<Vec<Job>> = match &solution.schedule {
+        Some(schedule) => schedule.sets.iter().map(|set| set.iter().map(job).collect()).collect(),
+        None => job_sets(solution.steps.iter().map(job).collect()),
+    };
+    if args.first_job_group {
+        sets.truncate(1);
+    }
+    sets
+}
+
+fn document(
+    cluster: &Cluster,
+    (initial, score, least): (f64, f64, f64),
+    solution: &Solution,
+    sets: &[Vec<Job>],
+) -> Value {
+    let place = |place: Place| {
+        let names = place.nodes().map(|node| cluster.description.node(node).name.clone());
+        names.collect::<Vec<String>>()
+    };
+    let moves =
+        sets.iter().zip(1..).flat_map(|(set, number)| set.iter().map(move |job| (job, number)));
+    let moves = moves.map(|(job, number)| {
+        let Step { instance, from, to, score, .. } = job.step;
+        let name = &cluster.description.instance(instance).name;
+        let (actions, commands) = move_text(cluster, &job.step, name, "");
+        let commands: Vec<String> =
+            commands.iter().map(|line| format!("gnt-instance {line}")).collect();
+        json!({
+            "instance": name, "from": place(from), "to": place(to), "score": score,
+            "actions": actions, "job_set": number,
+            "commands": commands,
+        })
+    });
+    let cost = Cost::of_all(cluster, &solution.steps);
+    json!({
+        "initial_score": initial,
+        "score": score,
+        "least_score": least,
+        "moves": moves.collect::<Vec<Value>>(),
+        "copied_mib": cost.copied_mib,
+        "migrated_mib": cost.migrated_mib,
+        "seconds": solution.schedule.as_ref().map(|schedule| schedule.duration.as_secs()),
+    })
+}

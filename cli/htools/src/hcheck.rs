@@ -1,0 +1,260 @@
+//! `gantry placement hcheck`, `hcheck` (C283)
+
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_placement::balance::{BalanceOptions, Steepest};
+use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::index::{GroupIdx, NodeIdx};
+use gantry_placement::numbers::fixed;
+use gantry_placement::redundancy::can_lose;
+use gantry_placement::score::Balance;
+use gantry_placement::text::SameNames;
+use serde_json::{Map, Value, json};
+
+use super::arguments::{EnoughArgs, LimitArgs, MoveArgs, UseArgs, VerbosityArgs};
+use super::keys::{YesNo, print_keys};
+use super::outcome::{no_arguments, say, show};
+use super::source::{SourceArgs, prepare};
+
+/// Check whether a cluster is healthy, and whether balancing would help
+///
+/// The exit code is 1 if something is wrong.
+///
+/// Example: gantry placement hcheck -t cluster.data
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    #[arg(hide = true, help = "Not accepted")]
+    arguments: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Print keys and values for scripts
+    #[arg(
+        long, value_name = "yes|no", value_enum,
+        num_args = 0..=1, require_equals = true, default_missing_value = "yes"
+    )]
+    machine_readable: Option<YesNo>,
+    /// Do not simulate balancing
+    #[arg(long)]
+    no_simulation: bool,
+    /// Do not check whether the cluster can survive the loss of a node
+    #[arg(long)]
+    no_capacity_checks: bool,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+    #[command(flatten)]
+    enough: EnoughArgs,
+    #[command(flatten)]
+    moves: MoveArgs,
+    #[command(flatten)]
+    limits: LimitArgs,
+    #[command(flatten)]
+    uses: UseArgs,
+}
+
+/// Prefix of the keys.
+const PREFIX: &str = "HCHECK";
+
+/// What is counted, as a key and for people.
+const COUNTS: [(&str, &str); 5] = [
+    ("N1_FAIL", "Nodes not N+1 happy"),
+    ("CONFLICT_TAGS", "Nodes with conflicting instances"),
+    ("OFFLINE_PRI", "Instances having the primary node offline"),
+    ("OFFLINE_SEC", "Instances having a secondary node offline"),
+    ("GN1_FAIL", "Nodes not directly evacuateable"),
+];
+
+/// What was counted of a group.
+struct Counted {
+    group: GroupIdx,
+    counts: Vec<i64>,
+    score: f64,
+}
+
+/// Before or after balancing.
+#[derive(Clone, Copy)]
+struct Phase {
+    key: &'static str,
+    words: &'static str,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    no_arguments(&args.arguments)?;
+    let verbosity = args.verbosity.level();
+    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
+    let mut preparation = Preparation {
+        kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
+        ..Preparation::default()
+    };
+    args.moves.prepare(&mut preparation);
+    args.uses.prepare(&mut preparation)?;
+    args.limits.prepare(&mut preparation);
+    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let layout = args.source.layout(&cluster);
+    let for_scripts = args.machine_readable == Some(YesNo::Yes);
+    let report = Report {
+        for_scripts,
+        verbosity,
+        n_counts: COUNTS.len() - usize::from(args.no_capacity_checks),
+    };
+    if for_scripts {
+        let key = |(at, group): (usize, &gantry_placement::description::Group)| {
+            (format!("GROUP_UUID_{at}"), group.uuid.clone())
+        };
+        let keys: Vec<_> = cluster.description.groups.iter().enumerate().map(key).collect();
+        print_keys(ctx, PREFIX, &keys)?;
+    }
+    let before = report.count(&cluster, &layout);
+    let needs_rebalance = before.iter().flat_map(|counted| &counted.counts).sum::<i64>() > 0;
+    if verbosity >= 1 && !for_scripts {
+        say(
+            ctx,
+            match (args.no_simulation, needs_rebalance) {
+                (true, _) => "Running in no-simulation mode.",
+                (false, true) => "Cluster needs rebalancing.",
+                (false, false) => "No need to rebalance cluster, no problems found.",
+            },
+        )?;
+    }
+    let phase = Phase { key: "INIT", words: "initially" };
+    report.print(ctx, &cluster, phase, &before, needs_rebalance)?;
+    let simulate = !args.no_simulation && needs_rebalance;
+    let mut document =
+        json!({"is_healthy": !needs_rebalance, "groups": objects(&cluster, &before)});
+    if simulate || for_scripts {
+        let options = args.moves.options(&args.enough, false);
+        let layout = if simulate { rebalanced(&cluster, layout, &options) } else { layout };
+        let after = report.count(&cluster, &layout);
+        document["groups_after_rebalancing"] = objects(&cluster, &after);
+        let phase = Phase { key: "FINAL", words: "after rebalancing" };
+        // Whether there is something wrong is said of the start only, as scripts know it.
+        report.print(ctx, &cluster, phase, &after, needs_rebalance)?;
+    }
+    if for_scripts {
+        print_keys(ctx, PREFIX, &[("OK".to_owned(), "1".to_owned())])?;
+    }
+    ctx.set_document(document);
+    match simulate {
+        true => Err(CommandError::new(CommandErrorKind::Failed, Failure::Checks { n_failed: 1 })),
+        false => Ok(()),
+    }
+}
+
+/// What was counted, as a document.
+fn objects(cluster: &Cluster, groups: &[Counted]) -> Value {
+    let object = |Counted { group, counts, score }: &Counted| {
+        let counts = COUNTS.iter().zip(counts);
+        let mut object: Map<String, Value> =
+            counts.map(|((key, _), count)| (key.to_lowercase(), json!(count))).collect();
+        let name = &cluster.description.groups[group.at()].name;
+        object.extend([("name".to_owned(), json!(name)), ("score".to_owned(), json!(score))]);
+        Value::Object(object)
+    };
+    groups.iter().map(object).collect()
+}
+
+fn rebalanced(cluster: &Cluster, mut layout: Layout, options: &BalanceOptions) -> Layout {
+    for at in 0..cluster.description.groups.len() {
+        let nodes = cluster.nodes_of(GroupIdx::of(at));
+        let mut steepest = Steepest::new(cluster, layout, &nodes, options);
+        while steepest.step().is_some() {}
+        layout = steepest.layout;
+    }
+    layout
+}
+
+/// How results are written.
+struct Report {
+    for_scripts: bool,
+    verbosity: i32,
+    n_counts: usize,
+}
+
+impl Report {
+    fn count(&self, cluster: &Cluster, layout: &Layout) -> Vec<Counted> {
+        let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
+        let groups = groups.map(|group| (group, cluster.nodes_of(group)));
+        let groups = groups.filter(|(_, nodes)| !nodes.is_empty());
+        groups.map(|(group, nodes)| self.count_group(cluster, layout, group, &nodes)).collect()
+    }
+
+    fn count_group(
+        &self,
+        cluster: &Cluster,
+        layout: &Layout,
+        group: GroupIdx,
+        nodes: &[NodeIdx],
+    ) -> Counted {
+        let count = |is_bad: &dyn Fn(NodeIdx) -> bool| {
+            nodes.iter().filter(|&&node| is_bad(node)).count() as i64
+        };
+        let is_offline = |node| cluster.capacity(node).is_offline;
+        let offline = nodes.iter().filter(|&&node| is_offline(node));
+        let mut counts = vec![
+            cluster.failing_n1(layout, nodes).0.len() as i64,
+            count(&|node| layout.load(node).n_conflicts > 0),
+            offline.map(|&node| layout.load(node).n_primaries).sum(),
+            // Ganeti counts offline nodes here, whatever the name says.
+            count(&is_offline),
+        ];
+        if self.n_counts > counts.len() {
+            counts.push(count(&|node| !can_lose(cluster, layout, nodes, node)));
+        }
+        Counted { group, counts, score: Balance::new(cluster, layout, nodes).score() }
+    }
+
+    fn print(
+        &self,
+        ctx: &mut Context<'_>,
+        cluster: &Cluster,
+        phase: Phase,
+        groups: &[Counted],
+        needs_rebalance: bool,
+    ) -> Result<(), CommandError> {
+        for Counted { group, counts, score } in groups {
+            let name = &cluster.description.groups[group.at()].name;
+            let last = (("SCORE", "Group score"), fixed(*score, 8));
+            let (key, title) =
+                (format!("GROUP_{}", group.0), format!("Statistics for group {name}"));
+            self.print_one(ctx, phase, (&key, &title), counts, last)?;
+        }
+        let sum = |at: usize| groups.iter().map(|group| group.counts[at]).sum();
+        let counts: Vec<i64> = match groups {
+            [] => Vec::new(),
+            _ => (0..self.n_counts).map(sum).collect(),
+        };
+        let flag = match (self.for_scripts, needs_rebalance) {
+            (true, true) => "1",
+            (true, false) => "0",
+            (false, true) => "True",
+            (false, false) => "False",
+        };
+        let last = (("NEED_REBALANCE", "Cluster is not healthy"), flag.to_owned());
+        self.print_one(ctx, phase, ("CLUSTER", "Cluster statistics"), &counts, last)
+    }
+
+    fn print_one(
+        &self,
+        ctx: &mut Context<'_>,
+        phase: Phase,
+        (key, title): (&str, &str),
+        counts: &[i64],
+        last: ((&str, &str), String),
+    ) -> Result<(), CommandError> {
+        let counted = COUNTS.iter().zip(counts).map(|(names, count)| (*names, count.to_string()));
+        let all = counted.chain([last]);
+        if self.for_scripts {
+            let keys: Vec<(String, String)> = all
+                .map(|((name, _), value)| (format!("{}_{key}_{name}", phase.key), value))
+                .collect();
+            return print_keys(ctx, PREFIX, &keys);
+        }
+        if self.verbosity < 1 {
+            return Ok(());
+        }
+        let mut text = format!("\n{title} {}\n", phase.words);
+        for ((_, words), value) in all {
+            text.push_str(&format!("    {words}: {value}\n"));
+        }
+        show(ctx, &text)
+    }
+}

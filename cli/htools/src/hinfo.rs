@@ -1,0 +1,189 @@
+//! `gantry placement hinfo`, `hinfo` (C285)
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::index::{GroupIdx, NodeIdx};
+use gantry_placement::numbers::fixed;
+use gantry_placement::score::{Balance, METRICS};
+use gantry_placement::text::SameNames;
+use serde_json::{Map, Value, json};
+
+use super::arguments::VerbosityArgs;
+use super::monitoring::MonitoringArgs;
+use super::outcome::{no_arguments, say, show};
+use super::source::{SourceArgs, prepare};
+use super::tables::{metrics, show_instances, show_nodes, table};
+
+/// Show how well a cluster is balanced
+///
+/// Prints the components of the cluster's score, and with -v also those of each group.
+///
+/// Example: gantry placement hinfo -t cluster.data -p
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    #[arg(hide = true, help = "Not accepted")]
+    arguments: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Show the nodes, with these fields; with + in front, they are added to the default fields
+    #[arg(
+        short = 'p', long, value_name = "FIELD,...",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    print_nodes: Option<String>,
+    /// Show the instances
+    #[arg(long)]
+    print_instances: bool,
+    /// Treat this node as offline; can be repeated
+    #[arg(short = 'O', long, value_name = "NODE")]
+    offline: Vec<String>,
+    /// Ignore the load of instances
+    #[arg(long)]
+    ignore_dynu: bool,
+    #[command(flatten)]
+    monitoring: MonitoringArgs,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    no_arguments(&args.arguments)?;
+    let verbosity = args.verbosity.level();
+    let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
+    let mut preparation = Preparation {
+        offline: args.offline.clone(),
+        ignore_utilisation: args.ignore_dynu,
+        kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
+        ..Preparation::default()
+    };
+    args.monitoring.prepare(ctx, &description, &mut preparation).await?;
+    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let layout = args.source.layout(&cluster);
+    say_sizes(ctx, &cluster, verbosity)?;
+    say_split(ctx, &cluster, verbosity)?;
+    say_groups(ctx, &cluster, &layout, verbosity)?;
+    let instances: Vec<_> = cluster.instances().collect();
+    let nodes: Vec<NodeIdx> = cluster.nodes().collect();
+    show_instances(ctx, args.print_instances, "Instances", &cluster, &layout, &instances)?;
+    show_nodes(ctx, args.print_nodes.as_deref(), "Cluster", &cluster, &layout, &nodes)?;
+    let balance = Balance::new(&cluster, &layout, &nodes);
+    ctx.set_document(document(&cluster, &layout, &balance));
+    let score = fixed(balance.score(), 8);
+    show(ctx, &format!("Cluster coefficients:\n{}Cluster score: {score}\n", metrics(&balance)))
+}
+
+fn document(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
+    let metrics = METRICS.iter().zip(balance.metrics());
+    let metrics: Map<String, Value> =
+        metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect();
+    let groups = cluster.description.groups.iter().zip(0..);
+    let groups = groups.map(|(group, at)| {
+        let nodes = cluster.nodes_of(GroupIdx(at));
+        let score = Balance::new(cluster, layout, &nodes).score();
+        json!({"name": group.name, "nodes": nodes.len(), "score": score})
+    });
+    let node = |node: NodeIdx| {
+        let (capacity, load) = (cluster.capacity(node), layout.load(node));
+        json!({
+            "name": cluster.description.node(node).name,
+            "offline": capacity.is_offline,
+            "instances": load.n_primaries,
+            "copies": load.n_secondaries,
+            "free_memory_mib": load.unallocated_memory_mib(capacity),
+            "reserved_memory_mib": load.reserved_memory_mib,
+            "free_disk_mib": load.real.free_disk_mib,
+            "vcpus": load.real.n_vcpus,
+            "fails_n1": load.fails_n1,
+        })
+    };
+    json!({
+        "score": balance.score(),
+        "metrics": metrics,
+        "groups": groups.collect::<Vec<Value>>(),
+        "nodes": cluster.nodes().map(node).collect::<Vec<Value>>(),
+    })
+}
+
+fn say_sizes(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result<(), CommandError> {
+    let description = &cluster.description;
+    say(ctx, &format!("Loaded cluster tags: {}", description.tags.join(",")))?;
+    if description.instances.is_empty() && verbosity > 1 {
+        say(ctx, "Cluster is empty.")?;
+    }
+    let plural = |n: usize, one: &str| match n {
+        1 => format!("1 {one}"),
+        _ => format!("{n} {one}s"),
+    };
+    say(
+        ctx,
+        &format!(
+            "Loaded {}, {}, {}",
+            plural(description.nodes.len(), "node"),
+            plural(description.instances.len(), "instance"),
+            plural(description.groups.len(), "node group"),
+        ),
+    )?;
+    let suffix = cluster.common_suffix();
+    if !suffix.is_empty() && verbosity > 2 {
+        say(ctx, &format!("Note: Stripping common suffix of '{suffix}' from names"))?;
+    }
+    Ok(())
+}
+
+fn say_split(ctx: &mut Context<'_>, cluster: &Cluster, verbosity: i32) -> Result<(), CommandError> {
+    let split: Vec<_> = cluster.split_instances().collect();
+    match split.as_slice() {
+        [] if verbosity > 1 => say(ctx, "No split instances found"),
+        [] => Ok(()),
+        split => {
+            say(ctx, "Found instances belonging to multiple node groups:")?;
+            for &instance in split {
+                ctx.warn(&format!("  {}", cluster.description.instance(instance).name))?;
+            }
+            Ok(())
+        }
+    }
+}
+
+fn say_groups(
+    ctx: &mut Context<'_>,
+    cluster: &Cluster,
+    layout: &Layout,
+    verbosity: i32,
+) -> Result<(), CommandError> {
+    let (mut rows, mut all_happy) = (Vec::new(), true);
+    for (at, group) in cluster.description.groups.iter().enumerate() {
+        let nodes = cluster.nodes_of(GroupIdx::of(at));
+        if nodes.is_empty() {
+            continue;
+        }
+        let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &nodes);
+        let primaries = cluster.description.instances.iter().map(|instance| instance.primary);
+        let n_instances = primaries.filter(|primary| nodes.contains(primary)).count();
+        let is_happy = bad_nodes.is_empty();
+        all_happy &= is_happy;
+        rows.push(vec![
+            group.name.clone(),
+            nodes.len().to_string(),
+            n_instances.to_string(),
+            bad_nodes.len().to_string(),
+            bad_instances.len().to_string(),
+            if is_happy { "True" } else { "False" }.to_owned(),
+            fixed(Balance::new(cluster, layout, &nodes).score(), 8),
+        ]);
+    }
+    if verbosity > 1 {
+        let columns = [
+            ("Group", false),
+            ("Nodes", true),
+            ("Instances", true),
+            ("Bad_Nodes", true),
+            ("Bad_Instances", true),
+            ("N+1", false),
+            ("Score", true),
+        ];
+        show(ctx, &format!("Node group information:\n{}", table("  ", &columns, &rows)))?;
+    }
+    say(ctx, &format!("Cluster is N+1 {}", if all_happy { "happy" } else { "unhappy" }))
+}

@@ -1,0 +1,235 @@
+//! `gantry placement hroller`, `hroller` (C286)
+
+use std::path::PathBuf;
+
+use clap::ValueHint;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::index::{GroupIdx, NodeIdx};
+use gantry_placement::reboot::{
+    Colouring, Leave, RebootGroups, Singles, Stuck, reboot_graph, reboot_groups,
+};
+use gantry_placement::text::SameNames;
+use serde_json::json;
+
+use super::arguments::VerbosityArgs;
+use super::outcome::{error, no_arguments, say};
+use super::saved::save;
+use super::source::{SourceArgs, prepare};
+
+/// Find out which nodes can be rebooted at the same time
+///
+/// Each line lists nodes that can be rebooted together; the master comes last. Their guests are
+/// migrated away first. Instances without a copy on another node must fit elsewhere.
+///
+/// Example: gantry placement hroller -t cluster.data
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    #[arg(hide = true, help = "Not accepted")]
+    arguments: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Only use the nodes of this group (name or UUID)
+    #[arg(short = 'G', long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Only use nodes with one of these tags
+    #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
+    node_tags: Option<Vec<String>>,
+    /// Treat this node as offline; can be repeated
+    #[arg(short = 'O', long, value_name = "NODE")]
+    offline: Vec<String>,
+    /// Stop all guests for the reboot instead of migrating them
+    #[arg(long)]
+    offline_maintenance: bool,
+    /// Also move the secondary copies of instances off the nodes
+    #[arg(long)]
+    full_evacuation: bool,
+    /// Skip nodes with instances that no other node can run
+    #[arg(long)]
+    skip_non_redundant: bool,
+    /// Leave instances that no other node can run where they are; they are down during the reboot
+    #[arg(long)]
+    ignore_non_redundant: bool,
+    /// Continue without a master node
+    #[arg(short, long)]
+    force: bool,
+    /// Print only the first group, one node per line
+    #[arg(long)]
+    one_step_only: bool,
+    /// Also print where the instances must move
+    #[arg(long)]
+    print_moves: bool,
+    /// Do not print the title line
+    #[arg(long)]
+    no_headers: bool,
+    /// Save the cluster to FILE.original
+    #[arg(short = 'S', long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    save: Option<PathBuf>,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    no_arguments(&args.arguments)?;
+    let verbosity = args.verbosity.level();
+    let description = args.source.describe(ctx, &[], SameNames::Taken).await?;
+    let preparation = Preparation {
+        offline: args.offline.clone(),
+        kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
+        ..Preparation::default()
+    };
+    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    check_master(ctx, &cluster, args.force)?;
+    let layout = args.source.layout(&cluster);
+    let when = ("original", "before hroller run");
+    save(ctx, args.save.as_deref(), when, &cluster.description)?;
+    let nodes = choose_nodes(&args, &cluster, &layout)?;
+    let graph = reboot_graph(&cluster, &layout, &nodes, args.offline_maintenance)
+        .ok_or_else(|| error("Cannot create node graph"))?;
+    let singles = match (args.ignore_non_redundant, args.offline_maintenance) {
+        (false, _) => Singles::All,
+        (true, false) => Singles::Shared,
+        (true, true) => Singles::None,
+    };
+    let leave = Leave { singles, copies: args.full_evacuation };
+    let groups = reboot_groups(&cluster, &layout, &graph, leave).map_err(stuck)?;
+    if verbosity > 1 {
+        say(ctx, &describe(&groups.colourings))?;
+    }
+    if args.source.is_own() {
+        let voters = ctx.client().await?.cluster().await?.holders.voters;
+        for group in &groups.groups {
+            let names =
+                group.nodes.iter().map(|&node| cluster.description.node(node).name.as_str());
+            quorum_warning(names, &voters).map_or(Ok(()), |warning| ctx.warn(&warning))?;
+        }
+    }
+    print(ctx, &args, &cluster, groups)
+}
+
+/// The groups follow Ganeti's rules, which know no quorum.
+fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -> Option<String> {
+    let down: Vec<&str> = group.filter(|name| voters.iter().any(|voter| voter == name)).collect();
+    (down.len() > 1 && 2 * down.len() >= voters.len()).then(|| {
+        format!(
+            "Warning: the cluster has no master while {} are down together; reboot these voting \
+             nodes one after the other.",
+            down.join(" and ")
+        )
+    })
+}
+
+fn stuck(why: Stuck) -> CommandError {
+    match why {
+        Stuck::NonRedundant => error(why).hint(
+            "--ignore-non-redundant lets such instances stay, --skip-non-redundant leaves out \
+             their nodes",
+        ),
+        Stuck::Shared | Stuck::Migration | Stuck::Copies => error(why),
+    }
+}
+
+fn check_master(ctx: &mut Context<'_>, cluster: &Cluster, force: bool) -> Result<(), CommandError> {
+    let masters = cluster.description.nodes.iter().filter(|node| node.is_master);
+    let masters: Vec<&str> = masters.map(|node| node.name.as_str()).collect();
+    let none = "No master node found (maybe not supported by backend).";
+    match masters.as_slice() {
+        [] if force => ctx.warn(&format!("Warning: {none}")),
+        [] => Err(error(none).hint("use --force to continue without one")),
+        [_] => Ok(()),
+        several => Err(error(format_args!("Found more than one master node: {several:?}"))),
+    }
+}
+
+fn choose_nodes(
+    args: &Args,
+    cluster: &Cluster,
+    layout: &Layout,
+) -> Result<Vec<NodeIdx>, CommandError> {
+    let group: Option<GroupIdx> = match &args.group {
+        None => None,
+        Some(name) => {
+            let group = cluster.description.group_named(name);
+            Some(group.ok_or_else(|| error("Cannot find target group."))?)
+        }
+    };
+    let is_chosen = |&node: &NodeIdx| {
+        let is_redundant = |one| cluster.demand(one).has_secondary || cluster.is_everywhere(one);
+        let tags = &cluster.description.node(node).tags;
+        !cluster.capacity(node).is_offline
+            && (!args.skip_non_redundant || layout.primaries(node).all(is_redundant))
+            && args.node_tags.as_ref().is_none_or(|any| any.iter().any(|tag| tags.contains(tag)))
+            && group.is_none_or(|group| cluster.capacity(node).group == group)
+    };
+    Ok(cluster.nodes().filter(is_chosen).collect())
+}
+
+/// How the quick ways did, the best first.
+fn describe(found: &[Colouring]) -> String {
+    let mut found: Vec<&Colouring> = found.iter().collect();
+    // Of equals the last one comes first.
+    found.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
+    let (mut text, mut before) = (String::new(), None);
+    for Colouring { name, groups } in found.into_iter().rev() {
+        let sizes: Vec<String> = groups.iter().map(|group| group.len().to_string()).collect();
+        let n = groups.len();
+        text.push_str(match before {
+            None => "",
+            Some(before) if before == n => " TIE ",
+            Some(_) => " LOOSE ",
+        });
+        text.push_str(&format!("{name}: {n} ({})", sizes.join(",")));
+        before = Some(n);
+    }
+    text
+}
+
+fn print(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    cluster: &Cluster,
+    RebootGroups { mut groups, n_least, .. }: RebootGroups,
+) -> Result<(), CommandError> {
+    let title = match args.one_step_only {
+        true => "'First Reboot Group'",
+        false => "'Node Reboot Groups'",
+    };
+    if args.one_step_only {
+        groups.truncate(1);
+    }
+    if !args.no_headers {
+        say(ctx, title)?;
+    }
+    let node = |node: NodeIdx| cluster.description.node(node).name.as_str();
+    let mut document = Vec::new();
+    for group in &groups {
+        let names: Vec<&str> = group.nodes.iter().map(|&idx| node(idx)).collect();
+        say(ctx, &names.join(if args.one_step_only { "\n" } else { "," }))?;
+        let mut moves = Vec::new();
+        if args.print_moves {
+            for &(instance, place) in &group.moves {
+                let name = &cluster.description.instance(instance).name;
+                let nodes: Vec<&str> = place.nodes().map(node).collect();
+                say(ctx, &format!("  {name} {}", nodes.join(" ")))?;
+                moves.push(json!({"instance": name, "nodes": nodes}));
+            }
+        }
+        document.push(json!({"nodes": names, "moves": moves}));
+    }
+    ctx.set_document(json!({"groups": document, "least_groups": n_least}));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_group_that_takes_the_quorum_gets_a_warning() {
+        let voters = ["a", "b", "c", "d", "e"].map(String::from);
+        let warns =
+            |n_voters| quorum_warning(["a", "b", "x"].into_iter(), &voters[..n_voters]).is_some();
+        assert_eq!([1, 3, 5].map(warns), [false, true, false]);
+    }
+}

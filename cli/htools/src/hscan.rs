@@ -1,0 +1,165 @@
+//! `gantry placement hscan`, `hscan` (C284)
+
+use std::path::PathBuf;
+
+use clap::ValueHint;
+use gantry_framework::context::Context;
+use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
+use gantry_placement::cluster::{Cluster, Layout, Preparation, Rules};
+use gantry_placement::description::Description;
+use gantry_placement::index::NodeIdx;
+use gantry_placement::numbers::fixed;
+use gantry_placement::score::Balance;
+use gantry_placement::text;
+use gantry_wire::ErrorChain;
+use serde_json::{Value, json};
+
+use super::arguments::VerbosityArgs;
+use super::http::{TrustArgs, without_user};
+use super::outcome::{error, file_error, say, show};
+use super::source::{KVM_NODE_MEMORY_MIB, remote};
+use super::tables::node_table;
+
+/// Save clusters to files that the other tools can read
+///
+/// The command uses the remote API of the clusters. Without arguments, it saves the cluster of this
+/// node as LOCAL.data.
+///
+/// Example: gantry placement hscan --output-dir /tmp cluster.example
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Names or URLs of clusters
+    #[arg(value_name = "CLUSTER")]
+    clusters: Vec<String>,
+    /// Directory for the files; the short form is -d
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = ".")]
+    output_dir: PathBuf,
+    /// Show the nodes, with these fields; with + in front, they are added to the default fields
+    #[arg(
+        short = 'p', long, value_name = "FIELD,...",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    print_nodes: Option<String>,
+    /// Ignored: without arguments, the cluster of this node is saved anyway
+    #[arg(
+        short = 'L', long, value_name = "SOCKET",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    luxi: Option<String>,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+    #[command(flatten)]
+    trust: TrustArgs,
+    /// Do not print the header line
+    #[arg(long)]
+    no_headers: bool,
+    /// Memory that the system of a KVM node uses, in MiB; 0 means what the nodes report. The
+    /// default is 4096, and 0 for the cluster of this node.
+    #[arg(long, value_name = "N")]
+    static_kvm_node_memory: Option<i64>,
+}
+
+/// What the file of this node's cluster is called.
+const LOCAL: &str = "LOCAL";
+
+/// With what it ends if a cluster could not be asked.
+const NOT_ALL: CommandErrorKind = CommandErrorKind::Usage;
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let names = args.clusters.iter().map(|name| without_user(name).chars().count());
+    let width = names.max().unwrap_or(LOCAL.len());
+    if !args.no_headers {
+        say(
+            ctx,
+            &format!(
+                "{:<width$} {:>5} {:>5} {:>5} {:>5} {:>6} {:>6} {:>6} {:>6} {:>10}",
+                "Name",
+                "Nodes",
+                "Inst",
+                "BNode",
+                "BInst",
+                "t_mem",
+                "f_mem",
+                "t_disk",
+                "f_disk",
+                "Score"
+            ),
+        )?;
+    }
+    let (mut written, mut n_failed) = (Vec::new(), 0);
+    if args.clusters.is_empty() {
+        let description = super::own::describe(ctx).await?;
+        written.push(write(ctx, &args, (LOCAL, width), description, 0)?);
+    }
+    for address in &args.clusters {
+        let name = without_user(address);
+        match remote(address, &args.trust).await {
+            Ok(description) => {
+                let own_memory = KVM_NODE_MEMORY_MIB;
+                written.push(write(ctx, &args, (&name, width), description, own_memory)?);
+            }
+            Err(error) => {
+                let why = ErrorChain(&error).to_string();
+                written.push(json!({"name": name, "error": why}));
+                say(ctx, &format!("\nError for {name}: failed to load data. Details:\n{why}"))?;
+                n_failed += 1;
+            }
+        }
+    }
+    ctx.set_document(json!({"clusters": written}));
+    match n_failed {
+        0 => Ok(()),
+        _ => Err(CommandError::new(NOT_ALL, Failure::Checks { n_failed })),
+    }
+}
+
+fn write(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    (name, width): (&str, usize),
+    description: Description,
+    kvm_node_memory_mib: i64,
+) -> Result<Value, CommandError> {
+    let kvm_node_memory_mib = args.static_kvm_node_memory.unwrap_or(kvm_node_memory_mib);
+    let preparation = Preparation { kvm_node_memory_mib, ..Preparation::default() };
+    let cluster = Cluster::new(description, &preparation).map_err(error)?;
+    let layout = Layout::reported(&cluster, Rules::default());
+    let nodes: Vec<NodeIdx> = cluster.nodes().collect();
+    let (bad_nodes, bad_instances) = cluster.failing_n1(&layout, &nodes);
+    let described = &cluster.description.nodes;
+    let total = |of: fn(&gantry_placement::description::Node) -> f64| {
+        described.iter().map(of).fold(0.0, |sum, one| sum + one)
+    };
+    let score = Balance::new(&cluster, &layout, &nodes).score();
+    let free_disk: i64 = described.iter().map(|node| node.free_disk_mib).sum();
+    say(
+        ctx,
+        &format!(
+            "{name:<width$} {:>5} {:>5} {:>5} {:>5} {:>6} {:>6} {:>6} {:>6} {}",
+            nodes.len(),
+            cluster.instances().len(),
+            bad_nodes.len(),
+            bad_instances.len(),
+            fixed(total(|node| node.total_memory_mib), 0),
+            described.iter().map(|node| node.free_memory_mib).sum::<i64>(),
+            fixed(total(|node| node.total_disk_mib) / 1024.0, 0),
+            free_disk.div_euclid(1024),
+            fixed(score, 8),
+        ),
+    )?;
+    if let Some(fields) = &args.print_nodes {
+        show(ctx, &node_table(fields, &cluster, &layout, &nodes))?;
+    }
+    let path = args.output_dir.join(format!("{}.data", name.replace('/', "_")));
+    std::fs::write(&path, text::write(&cluster.description))
+        .map_err(|why| file_error("write", &path, why))?;
+    Ok(json!({
+        "name": name,
+        "file": path,
+        "nodes": nodes.len(),
+        "instances": cluster.instances().len(),
+        "bad_nodes": bad_nodes.len(),
+        "bad_instances": bad_instances.len(),
+        "score": score,
+    }))
+}

@@ -1,0 +1,191 @@
+//! `gantry placement hsqueeze`, `hsqueeze` (C287)
+
+use std::path::PathBuf;
+
+use clap::ValueHint;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::cluster::{Cluster, Preparation};
+use gantry_placement::index::NodeIdx;
+use gantry_placement::squeeze::{
+    Squeezed, has_reserve, nodes_to_offline, nodes_to_online, offline_candidates,
+    online_candidates, reserve, switch,
+};
+use gantry_placement::tags::STANDBY_AUTO;
+use gantry_placement::text::SameNames;
+use serde_json::json;
+
+use super::arguments::VerbosityArgs;
+use super::commands::{Job, job_sets, move_text, script, write_commands};
+use super::outcome::{error, no_arguments, say};
+use super::saved::save;
+use super::source::{SourceArgs, prepare};
+
+/// Find out which nodes can be switched off to save power, or must be switched on
+///
+/// Nodes with a tag that starts with `htools:standby:` are off and can be switched on.
+///
+/// Example: gantry placement hsqueeze -t cluster.data -C
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    #[arg(hide = true, help = "Not accepted")]
+    arguments: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Switch on nodes if any node has room for fewer than this number of standard instances
+    #[arg(long, value_name = "FACTOR", default_value_t = 2.0)]
+    minimal_resources: f64,
+    /// Leave room on every node for this number of standard instances
+    #[arg(long, value_name = "FACTOR", default_value_t = 2.0)]
+    target_resources: f64,
+    /// Print the commands, or write them to a file as a script
+    #[arg(
+        short = 'C', long, value_name = "FILE", value_hint = ValueHint::FilePath,
+        num_args = 0..=1, require_equals = true, default_missing_value = "-"
+    )]
+    print_commands: Option<PathBuf>,
+    /// Save the cluster to FILE.original and FILE.squeezed
+    #[arg(short = 'S', long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    save: Option<PathBuf>,
+    /// Carry out the changes
+    #[arg(short = 'X', long)]
+    exec: bool,
+    #[command(flatten)]
+    verbosity: VerbosityArgs,
+    /// Do not print the title line
+    #[arg(long)]
+    no_headers: bool,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    no_arguments(&args.arguments)?;
+    let verbosity = args.verbosity.level();
+    let description = args.source.describe(ctx, &[], SameNames::Refused).await?;
+    let preparation = Preparation {
+        kvm_node_memory_mib: args.source.kvm_node_memory_mib(),
+        ..Preparation::default()
+    };
+    let cluster = prepare(ctx, description, &preparation, verbosity)?;
+    let layout = args.source.layout(&cluster);
+    let when = ("original", "before hsqueeze run");
+    save(ctx, args.save.as_deref(), when, &cluster.description)?;
+    let names = |nodes: &[NodeIdx]| -> Vec<String> {
+        nodes.iter().map(|&node| cluster.description.node(node).name.clone()).collect()
+    };
+    if verbosity > 1 {
+        let (off, on) = (offline_candidates(&cluster, &layout), online_candidates(&cluster));
+        say(ctx, &format!("Offline candidates: {}", names(&off).join(",")))?;
+        say(ctx, &format!("Online candidates: {}", names(&on).join(",")))?;
+    }
+    let std = &cluster.description.policy.std;
+    let (min, target) = (reserve(std, args.minimal_resources), reserve(std, args.target_resources));
+    if !has_reserve(&cluster, &layout, &min) {
+        let enough = nodes_to_online(&cluster, &layout, &min);
+        let is_enough = enough.is_some();
+        let nodes = enough.unwrap_or_else(|| online_candidates(&cluster));
+        let squeezed = switch(&cluster, &layout, &nodes, false);
+        let commands = power_on(&cluster, &squeezed);
+        let result = Outcome { title: "'Nodes to online'", when: "after hsqueeze expansion" };
+        result.print(ctx, &args, &names(&nodes))?;
+        if verbosity > 1 && !is_enough {
+            say(ctx, "Onlining all nodes will not yield enough capacity")?;
+        }
+        return result.finish(ctx, &args, &commands, Some(&squeezed));
+    }
+    let nodes = nodes_to_offline(&cluster, &layout, &target);
+    if nodes.is_empty() {
+        let result = Outcome { title: "'No action'", when: "after hsqueeze doing nothing" };
+        result.print(ctx, &args, &[])?;
+        save(ctx, args.save.as_deref(), ("squeezed", result.when), &cluster.description)?;
+        return result.finish(ctx, &args, "echo Nothing to do", None);
+    }
+    let squeezed = switch(&cluster, &layout, &nodes, true);
+    let commands = power_off(&cluster, &squeezed);
+    let result = Outcome { title: "'Nodes to offline'", when: "after hsqueeze run" };
+    result.print(ctx, &args, &names(&nodes))?;
+    result.finish(ctx, &args, &commands, Some(&squeezed))
+}
+
+/// What is said in the end.
+struct Outcome {
+    title: &'static str,
+    when: &'static str,
+}
+
+impl Outcome {
+    fn print(
+        &self,
+        ctx: &mut Context<'_>,
+        args: &Args,
+        nodes: &[String],
+    ) -> Result<(), CommandError> {
+        if !args.no_headers {
+            say(ctx, self.title)?;
+        }
+        for node in nodes {
+            say(ctx, node)?;
+        }
+        ctx.set_document(json!({"action": self.title.trim_matches('\''), "nodes": nodes}));
+        Ok(())
+    }
+
+    fn finish(
+        &self,
+        ctx: &mut Context<'_>,
+        args: &Args,
+        commands: &str,
+        squeezed: Option<&Squeezed>,
+    ) -> Result<(), CommandError> {
+        write_commands(ctx, args.print_commands.as_deref(), "Commands to run:", commands)?;
+        if args.exec {
+            return Err(error("hsqueeze: Execution of commands possible only on LUXI"));
+        }
+        if let Some(Squeezed { cluster, layout, .. }) = squeezed
+            && args.save.is_some()
+        {
+            let after = cluster.describe(layout, None);
+            save(ctx, args.save.as_deref(), ("squeezed", self.when), &after)?;
+        }
+        Ok(())
+    }
+}
+
+/// Names as commands have them.
+fn short_names(cluster: &Cluster, nodes: &[NodeIdx]) -> Vec<String> {
+    let suffix = cluster.common_suffix();
+    let short = |&node: &NodeIdx| {
+        let name = &cluster.description.node(node).name;
+        name.strip_suffix(&suffix).unwrap_or(name).to_owned()
+    };
+    nodes.iter().map(short).collect()
+}
+
+fn moves(cluster: &Cluster, squeezed: &Squeezed) -> String {
+    let suffix = cluster.common_suffix();
+    let job = |step: &gantry_placement::balance::Step| {
+        let name = &cluster.description.instance(step.instance).name;
+        Job { step: *step, commands: move_text(cluster, step, name, &suffix).1 }
+    };
+    script(&job_sets(squeezed.steps.iter().map(job).collect()))
+}
+
+fn power_off(cluster: &Cluster, squeezed: &Squeezed) -> String {
+    let mut text = format!("{}\necho Tagging Commands\n", moves(cluster, squeezed));
+    let names = short_names(cluster, &squeezed.nodes);
+    for name in &names {
+        text.push_str(&format!("  gnt-node add-tags {name} {STANDBY_AUTO}\n"));
+    }
+    text.push_str("\necho Power Commands\n");
+    for name in &names {
+        text.push_str(&format!("  gnt-node power -f off {name}\n"));
+    }
+    text
+}
+
+fn power_on(cluster: &Cluster, squeezed: &Squeezed) -> String {
+    let mut text = "echo Power Commands\n".to_owned();
+    for name in short_names(cluster, &squeezed.nodes) {
+        text.push_str(&format!("  gnt-node power -f on {name}\n"));
+    }
+    text + &moves(cluster, squeezed)
+}

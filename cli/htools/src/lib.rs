@@ -1,0 +1,83 @@
+//! `gantry placement`: Ganeti's placement tools, by their own names where links are made.
+//!
+//! Options, output and exit codes are those of the originals, because scripts read them; `--json`
+//! gives one document besides. What is computed is in `gantry-placement`; here it is read, shown
+//! and written.
+
+mod arguments;
+mod commands;
+mod completions;
+mod getopt;
+mod hail;
+mod harep;
+mod hbal;
+mod hcheck;
+mod hinfo;
+mod hroller;
+mod hscan;
+mod hspace;
+mod hsqueeze;
+mod http;
+mod keys;
+mod monitoring;
+mod outcome;
+mod own;
+mod picture;
+mod saved;
+mod source;
+mod space_report;
+mod tables;
+mod together;
+
+pub use completions::completions;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+pub use getopt::as_clap_reads_it;
+pub use hbal::propose_moves;
+pub use http::get as http_get;
+pub use own::complete_info;
+pub use together::Together;
+
+/// Tools that look at where instances are.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub enum PlacementCommand {
+    #[command(infer_long_args = true)]
+    Hbal(Box<hbal::Args>),
+    #[command(infer_long_args = true)]
+    Hail(hail::Args),
+    #[command(infer_long_args = true)]
+    Hspace(Box<hspace::Args>),
+    #[command(infer_long_args = true)]
+    Hcheck(Box<hcheck::Args>),
+    #[command(infer_long_args = true)]
+    Hroller(hroller::Args),
+    #[command(infer_long_args = true)]
+    Hinfo(hinfo::Args),
+    #[command(infer_long_args = true)]
+    Hsqueeze(hsqueeze::Args),
+    #[command(infer_long_args = true)]
+    Hscan(hscan::Args),
+    #[command(infer_long_args = true)]
+    Harep(harep::Args),
+}
+
+impl PlacementCommand {
+    /// Whether Ctrl-C only ends the search.
+    pub fn handles_interrupt(&self) -> bool {
+        matches!(self, Self::Hbal(_))
+    }
+
+    pub async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Hbal(args) => hbal::run(ctx, *args).await,
+            Self::Hail(args) => hail::run(ctx, args).await,
+            Self::Hspace(args) => hspace::run(ctx, *args).await,
+            Self::Hcheck(args) => hcheck::run(ctx, *args).await,
+            Self::Hroller(args) => hroller::run(ctx, args).await,
+            Self::Hinfo(args) => hinfo::run(ctx, args).await,
+            Self::Hsqueeze(args) => hsqueeze::run(ctx, args).await,
+            Self::Hscan(args) => hscan::run(ctx, args).await,
+            Self::Harep(args) => harep::run(ctx, args).await,
+        }
+    }
+}

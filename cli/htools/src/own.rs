@@ -1,0 +1,223 @@
+//! The cluster of this node, as the tools see it.
+//!
+//! Its lists have the fields of Ganeti's remote API, so they are read as such documents. What they
+//! say more exactly than Ganeti's is put right afterwards.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gantry_client::Client;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_model::config::{DiskTemplate, Node};
+use gantry_model::messages::ClusterInfo;
+use gantry_model::query::{Cell, Resource, Table};
+use gantry_placement::description::Description;
+use gantry_placement::rapi::{Documents, read};
+use serde_json::{Map, Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::outcome::error;
+
+const NODE_FIELDS: [&str; 17] = [
+    "name",
+    "group.uuid",
+    "offline",
+    "drained",
+    "vm_capable",
+    "witness",
+    "mtotal",
+    "mnode",
+    "mfree",
+    "dtotal",
+    "dfree",
+    "ctotal",
+    "sptotal",
+    "spfree",
+    "ndparams",
+    "tags",
+    "master",
+];
+
+/// Without `oper_ram`: an instance needs what it may use wherever it goes.
+const INSTANCE_FIELDS: [&str; 13] = [
+    "name",
+    "disk_usage",
+    "disk.sizes",
+    "disk.spindles",
+    "beparams",
+    "live_migration",
+    "pnode",
+    "snodes",
+    "status",
+    "tags",
+    "disk_template",
+    "forthcoming",
+    "uuid",
+];
+
+/// How long a new master may take to hear from all nodes, and between two looks at that. It stops
+/// expecting them by itself after 10 s; lower would take nodes that are about to report for dead,
+/// higher only matters if masters change again and again.
+const REPORTS_WAIT: Duration = Duration::from_secs(30);
+const REPORTS_EVERY: Duration = Duration::from_millis(200);
+
+/// Asks the cluster what it consists of.
+pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
+    let client = ctx.client().await?;
+    let info = complete_info(ctx, &client).await?;
+    describe_with(&client, &info).await
+}
+
+/// The same, when the master has heard from all nodes that answer.
+pub(super) async fn describe_with(
+    client: &Client,
+    info: &ClusterInfo,
+) -> Result<Description, CommandError> {
+    let nodes = client.query(Resource::Node, &NODE_FIELDS, &[]).await?;
+    let instances = client.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
+    described(info, &nodes, &instances)
+}
+
+/// Waits until the master has heard from all nodes that answer. Before that some look dead, and
+/// their instances would be moved.
+pub async fn complete_info(
+    ctx: &mut Context<'_>,
+    client: &Client,
+) -> Result<ClusterInfo, CommandError> {
+    let until = Instant::now() + REPORTS_WAIT;
+    loop {
+        let info = client.cluster().await?;
+        if info.unheard.is_empty() {
+            ctx.clear_status()?;
+            return Ok(info);
+        }
+        let nodes = info.unheard.join(", ");
+        if Instant::now() >= until {
+            return Err(error(format_args!(
+                "the master is new and has not heard from {nodes} yet; try again"
+            )));
+        }
+        if ctx.io.stderr_is_terminal && !ctx.json() {
+            ctx.show_status(&format!("waiting for reports from {nodes}"))?;
+        }
+        sleep(REPORTS_EVERY).await;
+    }
+}
+
+fn described(
+    info: &ClusterInfo,
+    nodes: &Table,
+    instances: &Table,
+) -> Result<Description, CommandError> {
+    let policy = info.cluster.policy.in_ganeti();
+    let group = |group: &gantry_model::config::NodeGroup| {
+        json!({
+            "name": group.name.to_string(),
+            "uuid": group.uuid.to_string(),
+            "alloc_policy": group.settings.alloc_policy,
+            "ipolicy": group.settings.policy.limits_over(&info.cluster.policy).in_ganeti(),
+            "tags": group.tags,
+        })
+    };
+    let groups: Vec<Value> = info.groups.iter().map(group).collect();
+    let mut nodes = objects(nodes);
+    // A witness keeps a copy of the log and never runs anything.
+    nodes.retain(|node| node.get("witness") != Some(&json!(true)));
+    let silent: BTreeSet<String> = nodes.iter_mut().filter_map(complete_node).collect();
+    let mut instances = objects(instances);
+    let is_pinned: Vec<bool> = instances.iter().map(|one| is_pinned(one, &silent)).collect();
+    instances.iter_mut().for_each(complete_instance);
+    let hypervisor = info.cluster.enabled_hypervisors.first().map(ToString::to_string);
+    let cluster = json!({
+        "master": info.master.name.to_string(),
+        "tags": info.cluster.tags,
+        "ipolicy": policy,
+        "default_hypervisor": hypervisor.unwrap_or_default(),
+    });
+    let bytes = |value: &Value| value.to_string().into_bytes();
+    let all = [json!(groups), json!(nodes), json!(instances), cluster];
+    let [groups, nodes, instances, info] = all.each_ref().map(bytes);
+    let documents =
+        Documents { groups: &groups, nodes: &nodes, instances: &instances, info: &info };
+    let mut description = read(&documents)
+        .map_err(|why| error(format_args!("failed to load data, aborting: {why}")))?;
+    for (instance, is_pinned) in description.instances.iter_mut().zip(is_pinned) {
+        instance.is_pinned = is_pinned;
+    }
+    description.explain_amounts();
+    Ok(description)
+}
+
+/// Rows as objects; a cell without a value is `null`.
+fn objects(table: &Table) -> Vec<Map<String, Value>> {
+    let object = |row: &Vec<Cell>| {
+        let fields = table.fields.iter().zip(row).map(|(field, cell)| {
+            let value = match cell {
+                Cell::Value(value) => value.clone(),
+                _ => Value::Null,
+            };
+            (field.name.clone(), value)
+        });
+        fields.collect()
+    };
+    table.rows.iter().map(object).collect()
+}
+
+fn is_null(object: &Map<String, Value>, key: &str) -> bool {
+    object.get(key).is_none_or(Value::is_null)
+}
+
+/// A node that should answer and does not takes no part; gives its name.
+fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
+    let is_in_use =
+        node.get("offline") != Some(&json!(true)) && node.get("vm_capable") != Some(&json!(false));
+    let is_silent = ["mtotal", "mfree", "ctotal"].iter().any(|key| is_null(node, key));
+    if is_silent {
+        node.insert("offline".to_owned(), json!(true));
+    }
+    let tags = node.get("tags").and_then(Value::as_array);
+    if tags.is_some_and(|tags| tags.contains(&json!(Node::IN_MAINTENANCE))) {
+        node.insert("drained".to_owned(), json!(true));
+    }
+    if is_null(node, "mnode") {
+        node.insert("mnode".to_owned(), json!(0));
+    }
+    // The node's own system may use all processors and reserves none.
+    node.insert("cnos".to_owned(), json!(0));
+    let mut parameters = json!({"spindle_count": 1, "exclusive_storage": false});
+    if let (Some(Value::Object(known)), Some(all)) =
+        (node.get("ndparams"), parameters.as_object_mut())
+    {
+        all.extend(known.iter().map(|(key, value)| (key.clone(), value.clone())));
+    }
+    node.insert("ndparams".to_owned(), parameters);
+    let name = node.get("name").and_then(Value::as_str);
+    name.filter(|_| is_in_use && is_silent).map(str::to_owned)
+}
+
+/// Whether the cluster would refuse to move an instance, or only restart it elsewhere. A node that
+/// does not answer may still run its instances.
+fn is_pinned(instance: &Map<String, Value>, silent: &BTreeSet<String>) -> bool {
+    let node = instance.get("pnode").and_then(Value::as_str);
+    is_null(instance, "status")
+        || instance.get("live_migration") == Some(&json!(false))
+        || node.is_some_and(|node| silent.contains(node))
+}
+
+fn complete_instance(instance: &mut Map<String, Value>) {
+    if is_null(instance, "disk_usage") {
+        instance.insert("disk_usage".to_owned(), json!(0));
+    }
+    // Its node cannot say what the guest does, so its memory counts as used.
+    if is_null(instance, "status") {
+        instance.insert("status".to_owned(), json!("ERROR_nodedown"));
+    }
+    let template = instance.get("disk_template").and_then(Value::as_str);
+    if let Some(template) = template.and_then(DiskTemplate::from_word) {
+        instance.insert("disk_template".to_owned(), json!(template.in_ganeti()));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,214 @@
+//! Pictures of a cluster (`--svg`): what its nodes are loaded with, before and after.
+//!
+//! A node is a row. For each resource it has one bar for each state of the cluster, of which the
+//! full length is what the node or its policy allows. Moves are curves on the right.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::balance::Step;
+use gantry_placement::cluster::{Capacity, Cluster, Layout, Load};
+use gantry_placement::index::NodeIdx;
+
+use super::outcome::file_error;
+
+/// A part of what a node has, from 0 to 1; more is too much.
+type Part = fn(&Capacity, &Load) -> f64;
+
+const RESOURCES: [(&str, Part); 4] = [
+    ("Memory", |capacity, load| 1.0 - load.ratios(capacity).free_memory),
+    ("Disk space", |capacity, load| 1.0 - load.ratios(capacity).free_disk),
+    ("Virtual processors", |capacity, load| load.ratios(capacity).vcpus / capacity.vcpu_ratio),
+    ("Spindles", |capacity, load| match capacity.exclusive_storage {
+        true => 1.0 - load.real.n_free_spindles as f64 / capacity.n_spindles as f64,
+        false => load.real.spindle_use as f64 / capacity.spindle_use_policy,
+    }),
+];
+
+/// The colours of the states, in their order.
+const COLOURS: [&str; 3] = ["#b8bcc4", "#2f6fb4", "#3f9c6b"];
+const TOO_MUCH: &str = "#c8442f";
+const RESERVED: &str = "#d9b44a";
+
+/// What all measures below are in: units of the picture, a pixel each if it is not scaled.
+const MARGIN: usize = 16;
+const HEAD: usize = 78;
+const CHARACTER: usize = 8;
+const BAR: (usize, usize) = (150, 6);
+const GAP: usize = 24;
+const MOVES: usize = 200;
+
+/// What is drawn.
+pub(super) struct Picture<'a> {
+    pub(super) title: &'a str,
+    pub(super) cluster: &'a Cluster,
+    pub(super) nodes: &'a [NodeIdx],
+    /// The same nodes at different times, with what to call that; three at most.
+    pub(super) states: &'a [(&'a str, &'a Layout)],
+    pub(super) steps: &'a [Step],
+}
+
+impl Picture<'_> {
+    /// Writes the picture, if that was asked for, and says so.
+    pub(super) fn write(
+        &self,
+        ctx: &mut Context<'_>,
+        path: Option<&Path>,
+    ) -> Result<(), CommandError> {
+        let Some(path) = path else { return Ok(()) };
+        std::fs::write(path, self.draw()).map_err(|why| file_error("write", path, why))?;
+        ctx.warn(&format!("The picture has been written to file '{}'", path.display()))
+    }
+
+    fn row_height(&self) -> usize {
+        self.states.len() * (BAR.1 + 1) + 10
+    }
+
+    /// The middle of a node's row.
+    fn row_middle(&self, row: usize) -> usize {
+        HEAD + row * self.row_height() + self.row_height() / 2
+    }
+
+    /// Where the first bars begin: after the longest name.
+    fn bars_begin(&self) -> usize {
+        let suffix = self.cluster.common_suffix();
+        let widths = self.nodes.iter().map(|&node| self.name(node, &suffix).chars().count());
+        MARGIN + CHARACTER * widths.max().unwrap_or_default().max(6) + GAP / 2
+    }
+
+    fn name(&self, node: NodeIdx, suffix: &str) -> String {
+        let name = &self.cluster.description.node(node).name;
+        name.strip_suffix(suffix).unwrap_or(name).to_owned()
+    }
+
+    fn draw(&self) -> String {
+        let bars_begin = self.bars_begin();
+        let bars_end = bars_begin + RESOURCES.len() * (BAR.0 + GAP);
+        let moves = if self.steps.is_empty() { 0 } else { MOVES };
+        let (width, height) =
+            (bars_end + moves + MARGIN, HEAD + self.nodes.len() * self.row_height() + MARGIN);
+        let mut text = format!(
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
+             viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
+             <defs><marker id=\"arrow\" viewBox=\"0 0 6 6\" refX=\"5\" refY=\"3\" \
+             markerWidth=\"5\" \
+             markerHeight=\"5\" orient=\"auto\"><path d=\"M0,0 L6,3 L0,6 z\" \
+             fill=\"context-stroke\"/></marker></defs>\n\
+             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
+        );
+        label(&mut text, (MARGIN, 24), "font-size=\"16\" font-weight=\"bold\"", self.title);
+        self.draw_legend(&mut text);
+        for (column, (title, _)) in RESOURCES.iter().enumerate() {
+            let left = bars_begin + column * (BAR.0 + GAP);
+            label(&mut text, (left, HEAD - 8), "font-weight=\"bold\"", title);
+        }
+        let suffix = self.cluster.common_suffix();
+        for (row, &node) in self.nodes.iter().enumerate() {
+            self.draw_node(&mut text, (row, bars_begin), node, &suffix);
+        }
+        self.draw_moves(&mut text, bars_end);
+        text.push_str("</svg>\n");
+        text
+    }
+
+    fn draw_legend(&self, text: &mut String) {
+        let names = self.states.iter().map(|(name, _)| *name).zip(COLOURS);
+        let more = [("reserved for failover", RESERVED), ("too much", TOO_MUCH)];
+        let mut left = MARGIN;
+        for (name, colour) in names.chain(more) {
+            rectangle(text, (left, 38), (10.0, 10), colour);
+            label(text, (left + 14, 47), "", name);
+            left += 14 + name.chars().count() * 7 + GAP / 2;
+        }
+        if !self.steps.is_empty() {
+            let words = "lines: guests that migrate; dashed: disks that are copied";
+            label(text, (left, 47), "", words);
+        }
+    }
+
+    fn draw_node(
+        &self,
+        text: &mut String,
+        (row, bars_begin): (usize, usize),
+        node: NodeIdx,
+        suffix: &str,
+    ) {
+        let capacity = self.cluster.capacity(node);
+        let style = if capacity.is_offline { "fill=\"#999\" font-style=\"italic\"" } else { "" };
+        label(text, (MARGIN, self.row_middle(row) + 4), style, &self.name(node, suffix));
+        let top = HEAD + row * self.row_height() + 5;
+        for (column, (_, part)) in RESOURCES.iter().enumerate() {
+            let left = bars_begin + column * (BAR.0 + GAP);
+            for (state, (_, layout)) in self.states.iter().enumerate() {
+                let load = layout.load(node);
+                let (top, part) = (top + state * (BAR.1 + 1), part(capacity, load));
+                rectangle(text, (left, top), (length(1.0), BAR.1), "#f0f1f3");
+                if column == 0 {
+                    let reserved = load.reserved_memory_mib as f64 / capacity.total_memory_mib;
+                    rectangle(text, (left, top), (length(part + reserved), BAR.1), RESERVED);
+                }
+                let colour = if part > 1.0 { TOO_MUCH } else { COLOURS[state % COLOURS.len()] };
+                rectangle(text, (left, top), (length(part), BAR.1), colour);
+            }
+        }
+    }
+
+    fn draw_moves(&self, text: &mut String, left: usize) {
+        let rows: BTreeMap<NodeIdx, usize> = self.nodes.iter().copied().zip(0..).collect();
+        for (step, number) in self.steps.iter().zip(1..) {
+            let name = &self.cluster.description.instance(step.instance).name;
+            let mut curve = |from: NodeIdx, to: NodeIdx, (offset, style): (usize, &str)| {
+                let (Some(&from), Some(&to)) = (rows.get(&from), rows.get(&to)) else { return };
+                let (start, end) = (self.row_middle(from), self.row_middle(to));
+                // Long ways are drawn farther out, so that lines can be told apart.
+                let far = self.nodes.len().max(2) - 1;
+                let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / far;
+                let name = escaped(name);
+                let _infallible = writeln!(
+                    text,
+                    "<path d=\"M{left},{start} C{bend},{start} {bend},{end} {left},{end}\" \
+                     fill=\"none\" {style} stroke-opacity=\"0.7\" marker-end=\"url(#arrow)\">\
+                     <title>{number}. {name}</title></path>"
+                );
+            };
+            if step.from.primary != step.to.primary {
+                let style = "stroke=\"#2f6fb4\" stroke-width=\"1.5\"";
+                curve(step.from.primary, step.to.primary, (30, style));
+            }
+            let has_disks = |node: NodeIdx| step.from.nodes().any(|old| old == node);
+            if step.to.secondary.is_some() {
+                for node in step.to.nodes().filter(|&node| !has_disks(node)) {
+                    let style = "stroke=\"#c8742f\" stroke-dasharray=\"4 3\"";
+                    curve(step.from.primary, node, (20, style));
+                }
+            }
+        }
+    }
+}
+
+/// A bar's length; what is no number is none.
+fn length(part: f64) -> f64 {
+    let part = if part.is_finite() { part.clamp(0.0, 1.0) } else { 0.0 };
+    part * BAR.0 as f64
+}
+
+fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
+    let ((left, top), (width, height)) = (at, size);
+    let _infallible = writeln!(
+        text,
+        "<rect x=\"{left}\" y=\"{top}\" width=\"{width:.1}\" height=\"{height}\" \
+         fill=\"{colour}\"/>"
+    );
+}
+
+fn label(text: &mut String, (left, base): (usize, usize), style: &str, words: &str) {
+    let words = escaped(words);
+    let _infallible = writeln!(text, "<text x=\"{left}\" y=\"{base}\" {style}>{words}</text>");
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}

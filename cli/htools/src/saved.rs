@@ -1,0 +1,27 @@
+//! Clusters written to files (`-S`).
+
+use std::path::{Path, PathBuf};
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::description::Description;
+use gantry_placement::text;
+
+use super::outcome::file_error;
+
+/// Writes a cluster beside others with the same name and says so.
+pub(super) fn save(
+    ctx: &mut Context<'_>,
+    path: Option<&Path>,
+    (extension, when): (&str, &str),
+    description: &Description,
+) -> Result<(), CommandError> {
+    let Some(path) = path else { return Ok(()) };
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{extension}"));
+    let path = PathBuf::from(name);
+    std::fs::write(&path, text::write(description))
+        .map_err(|why| file_error("write", &path, why))?;
+    let path = path.display();
+    ctx.warn(&format!("The cluster state {when} has been written to file '{path}'"))
+}

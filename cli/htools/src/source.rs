@@ -1,0 +1,203 @@
+//! Where the tools get a cluster from.
+
+use std::path::{Path, PathBuf};
+
+use clap::ValueHint;
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::cluster::{Cluster, Layout, Preparation};
+use gantry_placement::description::Description;
+use gantry_placement::text::SameNames;
+use gantry_placement::{JsonError, rapi, request, simulated, text};
+use gantry_wire::ErrorChain;
+
+use super::arguments::RulesArg;
+use super::http::{GetError, TrustArgs};
+use super::outcome::{error, file_error};
+
+/// Largest file that is read. A cluster of 10,000 nodes and 200,000 instances takes 20 MiB.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// The begin of an address that is a directory with the documents of a remote API.
+const FILE_ADDRESS: &str = "file://";
+
+/// Under which its options stand in the help.
+pub(super) const HEADING: &str = "Where the cluster comes from";
+
+/// Where an option stands that hardly anybody needs.
+const LAST: usize = 1000;
+
+/// Sources that all tools have.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct SourceArgs {
+    /// Read the cluster from this file, as written by --save and hscan
+    #[arg(
+        help_heading = HEADING,
+        short = 't', long, value_name = "FILE", value_hint = ValueHint::FilePath
+    )]
+    pub(super) text_data: Option<PathBuf>,
+    /// Read the cluster from the remote API of Ganeti (name or URL)
+    #[arg(help_heading = HEADING, short = 'm', long, value_name = "ADDRESS")]
+    master: Option<String>,
+    #[command(flatten)]
+    trust: TrustArgs,
+    /// Read the cluster of this node; a value is ignored
+    #[arg(
+        help_heading = HEADING,
+        short = 'L', long, value_name = "SOCKET",
+        num_args = 0..=1, require_equals = true, default_missing_value = ""
+    )]
+    luxi: Option<String>,
+    /// Read the cluster from a request for an iallocator
+    #[arg(
+        help_heading = HEADING,
+        short = 'I', long, value_name = "FILE", value_hint = ValueHint::FilePath
+    )]
+    ialloc_src: Option<PathBuf>,
+    /// Memory that the system of a KVM node uses, in MiB; 0 means what the nodes report. The
+    /// default is 4096, and 0 with -L.
+    #[arg(help_heading = HEADING, long, value_name = "N")]
+    static_kvm_node_memory: Option<i64>,
+    /// Use the rules of this Ganeti version
+    #[arg(long, value_name = "VERSION", value_enum, default_value_t, display_order = LAST)]
+    rules: RulesArg,
+}
+
+/// What the system of a KVM node uses if nobody says it, as in Ganeti, whose nodes do not know.
+pub(super) const KVM_NODE_MEMORY_MIB: i64 = 4096;
+
+/// Reads a file as text.
+pub(super) fn read_text(path: &Path) -> Result<String, CommandError> {
+    let bytes = read_bytes(path)?;
+    String::from_utf8(bytes).map_err(|why| {
+        let valid = &why.as_bytes()[..why.utf8_error().valid_up_to()];
+        let line = 1 + valid.iter().filter(|&&byte| byte == b'\n').count();
+        error(format_args!("{}: line {line}: it is not valid UTF-8", path.display()))
+    })
+}
+
+/// Reads a file.
+pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
+    use std::io::Read as _;
+    let read = || {
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    let bytes = read().map_err(|why| file_error("read", path, why))?;
+    match bytes.len() as u64 > FILE_BYTES_MAX {
+        true => Err(error(format_args!("{}: it is larger than 1 GiB", path.display()))),
+        false => Ok(bytes),
+    }
+}
+
+impl SourceArgs {
+    /// Whether it is the cluster of this node.
+    pub(super) fn is_own(&self) -> bool {
+        self.luxi.is_some()
+    }
+
+    /// What the system of a KVM node uses; 0 is what nodes say.
+    pub(super) fn kvm_node_memory_mib(&self) -> i64 {
+        let default = if self.is_own() { 0 } else { KVM_NODE_MEMORY_MIB };
+        self.static_kvm_node_memory.unwrap_or(default)
+    }
+
+    /// Where the instances are.
+    pub(super) fn layout(&self, cluster: &Cluster) -> Layout {
+        Layout::reported(cluster, self.rules.into())
+    }
+
+    /// The cluster, as the source describes it.
+    pub(super) async fn describe(
+        &self,
+        ctx: &mut Context<'_>,
+        simulate: &[String],
+        same_names: SameNames,
+    ) -> Result<Description, CommandError> {
+        let given = [self.master.is_some(), self.luxi.is_some(), self.text_data.is_some()];
+        if given.into_iter().filter(|given| *given).count() > 1 {
+            let text = "Only one of the rapi, luxi, and data files options should be given.";
+            return Err(error(text));
+        }
+        let failed = |why: &dyn std::fmt::Display| {
+            error(format_args!("failed to load data, aborting: {why}"))
+        };
+        if let Some(address) = &self.master {
+            return remote(address, &self.trust).await.map_err(|why| failed(&ErrorChain(&why)));
+        }
+        if self.is_own() {
+            return super::own::describe(ctx).await;
+        }
+        if !simulate.is_empty() {
+            // The last one that was given is the first group.
+            let groups: Vec<String> = simulate.iter().rev().cloned().collect();
+            return simulated::simulated(&groups).map_err(|why| failed(&why));
+        }
+        if let Some(path) = &self.text_data {
+            let text = read_text(path)?;
+            return text::read(&text, same_names)
+                .map_err(|why| failed(&format_args!("{}: {why}", path.display())));
+        }
+        if let Some(path) = &self.ialloc_src {
+            let asked = request::read(&read_bytes(path)?);
+            return asked
+                .map(|asked| asked.description)
+                .map_err(|why| failed(&format_args!("{}: {why}", path.display())));
+        }
+        Err(error("failed to load data, aborting: No backend selected! Exiting."))
+    }
+}
+
+/// Prepares a cluster for computing, and says what is not right with it.
+pub(super) fn prepare(
+    ctx: &mut Context<'_>,
+    description: Description,
+    preparation: &Preparation,
+    verbosity: i32,
+) -> Result<Cluster, CommandError> {
+    let cluster = Cluster::new(description, preparation)
+        .map_err(|why| error(format_args!("failed to load data, aborting: {why}")))?;
+    let inconsistencies = cluster.inconsistencies();
+    if verbosity != 0 && !inconsistencies.is_empty() {
+        ctx.warn("Warning: cluster has inconsistent data:")?;
+        for line in inconsistencies {
+            ctx.warn(&format!("  - {line}"))?;
+        }
+        ctx.warn("")?;
+    }
+    Ok(cluster)
+}
+
+/// Why the documents of a remote API give no cluster. Print it with its sources.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemoteError {
+    #[error("{}", .path.display())]
+    File { path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Get(#[from] GetError),
+    #[error(transparent)]
+    Json(#[from] JsonError),
+}
+
+/// What the remote API of a cluster says, or a directory with what it said.
+pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, RemoteError> {
+    let mut documents = Vec::new();
+    for (path, file) in [
+        ("/2/groups?bulk=1", "groups.json"),
+        ("/2/nodes?bulk=1", "nodes.json"),
+        ("/2/instances?bulk=1", "instances.json"),
+        ("/2/info", "info.json"),
+    ] {
+        let document = match address.strip_prefix(FILE_ADDRESS) {
+            Some(dir) => {
+                let path = Path::new(dir).join(file);
+                std::fs::read(&path).map_err(|source| RemoteError::File { path, source })?
+            }
+            None => super::http::get_trusting(address, path, trust.clone()).await?,
+        };
+        documents.push(document);
+    }
+    let [groups, nodes, instances, info] = documents.as_slice() else { unreachable!("four") };
+    Ok(rapi::read(&rapi::Documents { groups, nodes, instances, info })?)
+}

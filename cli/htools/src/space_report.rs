@@ -1,0 +1,315 @@
+//! What `hspace` says, for people and as keys for scripts.
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::FailMode;
+use gantry_placement::cluster::{Cluster, Layout, Totals};
+use gantry_placement::description::DiskTemplate;
+use gantry_placement::fill::Filled;
+use gantry_placement::index::NodeIdx;
+use gantry_placement::numbers::{fixed, shown};
+use serde_json::{Value, json};
+
+use super::hspace::Size;
+use super::keys::print_keys;
+use super::outcome::show;
+
+/// Prefix of the keys.
+const PREFIX: &str = "HTS";
+
+type Keys = Vec<(String, String)>;
+
+/// Which instances were placed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Ever smaller ones.
+    Tiered,
+    /// All of one size.
+    Standard,
+}
+
+impl Kind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Tiered => "Tiered",
+            Self::Standard => "Standard",
+        }
+    }
+}
+
+/// Says one thing after the other.
+pub(super) struct SpaceReport {
+    start: Totals,
+    n_nodes: usize,
+    has_spindles: bool,
+    template: DiskTemplate,
+    for_scripts: bool,
+    document: serde_json::Map<String, Value>,
+}
+
+fn totals(cluster: &Cluster, layout: &Layout) -> Totals {
+    let nodes: Vec<NodeIdx> = cluster.nodes().collect();
+    Totals::of(cluster, layout, &nodes)
+}
+
+fn keys(keys: &[(&str, String)]) -> Keys {
+    keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect()
+}
+
+fn parts(parts: &[(&str, String)]) -> String {
+    parts.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ")
+}
+
+impl SpaceReport {
+    pub(super) fn new(
+        cluster: &Cluster,
+        layout: &Layout,
+        template: DiskTemplate,
+        for_scripts: bool,
+    ) -> Self {
+        Self {
+            start: totals(cluster, layout),
+            n_nodes: cluster.nodes().len(),
+            has_spindles: cluster.nodes().any(|node| cluster.capacity(node).exclusive_storage),
+            template,
+            for_scripts,
+            document: serde_json::Map::new(),
+        }
+    }
+
+    /// Prints keys, and keeps them for the document.
+    fn keys(&mut self, ctx: &mut Context<'_>, keys: Keys) -> Result<(), CommandError> {
+        for (key, value) in &keys {
+            self.document.insert(key.to_lowercase(), json!(value));
+        }
+        match self.for_scripts {
+            true => print_keys(ctx, PREFIX, &keys),
+            false => Ok(()),
+        }
+    }
+
+    fn people(&self, ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {
+        if self.for_scripts { Ok(()) } else { show(ctx, text) }
+    }
+
+    pub(super) fn cluster(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        let start = self.start.clone();
+        let mut all = vec![
+            ("MEM", fixed(start.memory_mib, 0)),
+            ("DSK", fixed(start.disk_mib, 0)),
+            ("CPU", fixed(start.n_cpus, 0)),
+            ("VCPU", start.n_vcpus_policy.to_string()),
+            ("SPN", fixed(start.n_spindles, 0)),
+        ];
+        let prefixed = all.iter().map(|(key, value)| (format!("CLUSTER_{key}"), value.clone()));
+        let mut found: Keys = prefixed.collect();
+        found.extend(keys(&[("CLUSTER_NODES", self.n_nodes.to_string())]));
+        self.keys(ctx, found)?;
+        self.keys(ctx, phase("INI", &start))?;
+        if !self.has_spindles {
+            all.pop();
+        }
+        let n_instances = match start.n_instances {
+            0 => "no".to_owned(),
+            n => n.to_string(),
+        };
+        self.people(
+            ctx,
+            &format!(
+                "The cluster has {} nodes and the following resources:\n  {}.\n\
+                 There are {n_instances} initial instances on the cluster.\n",
+                self.n_nodes,
+                parts(&all)
+            ),
+        )
+    }
+
+    fn size(&mut self, ctx: &mut Context<'_>, kind: Kind, size: Size) -> Result<(), CommandError> {
+        let (prefix, words) = match kind {
+            Kind::Tiered => ("TSPEC_INI", "Tiered (initial size)"),
+            Kind::Standard => ("SPEC", "Standard (fixed-size)"),
+        };
+        let mut all = size_parts(size);
+        let mut found: Keys =
+            all.iter().map(|(key, value)| (format!("{prefix}_{key}"), value.clone())).collect();
+        found.push((format!("{prefix}_RQN"), self.template.n_nodes().to_string()));
+        found.push((format!("{prefix}_DISK_TEMPLATE"), self.template.to_string()));
+        self.keys(ctx, found)?;
+        if !self.has_spindles {
+            all.pop();
+        }
+        let template = self.template;
+        let text = format!(
+            "{words} instance spec is:\n  {}, using disk template '{template}'.\n",
+            parts(&all)
+        );
+        self.people(ctx, &text)
+    }
+
+    /// Instances that got smaller.
+    pub(super) fn tiered(
+        &mut self,
+        ctx: &mut Context<'_>,
+        cluster: &Cluster,
+        size: Size,
+        filled: &Filled,
+    ) -> Result<(), CommandError> {
+        self.size(ctx, Kind::Tiered, size)?;
+        let end = totals(cluster, &filled.layout);
+        let mut sizes: Vec<(Size, usize)> = Vec::new();
+        for instance in &filled.placed {
+            let size = Size {
+                memory_mib: instance.memory_mib,
+                disk_mib: instance.disk_mib,
+                n_vcpus: instance.n_vcpus,
+                n_spindles: instance.spindles().unwrap_or(0),
+            };
+            match sizes.last_mut() {
+                Some((last, n)) if *last == size => *n += 1,
+                _ => sizes.push((size, 1)),
+            }
+        }
+        self.keys(ctx, phase("TRL", &end))?;
+        let one = |(size, n): &(Size, usize)| {
+            let Size { memory_mib, disk_mib, n_vcpus, n_spindles } = size;
+            format!("{memory_mib},{disk_mib},{n_vcpus},{n_spindles}={n}")
+        };
+        let all: Vec<String> = sizes.iter().map(one).collect();
+        self.keys(ctx, keys(&[("TSPEC", all.join(" "))]))?;
+        self.keys(ctx, key_metrics(&self.start, &end))?;
+        let mut text = "Tiered allocation results:\n".to_owned();
+        if sizes.is_empty() {
+            text.push_str("  - no instances allocated\n");
+        }
+        for (size, n) in sizes {
+            let mut all = size_parts(size);
+            if !self.has_spindles {
+                all.pop();
+            }
+            text.push_str(&format!("  - {n:>3} instances of spec {}\n", parts(&all)));
+        }
+        text.push_str(&self.result(&end, filled));
+        self.people(ctx, &text)
+    }
+
+    /// Instances of one size, and the end.
+    pub(super) fn standard(
+        &mut self,
+        ctx: &mut Context<'_>,
+        cluster: &Cluster,
+        size: Size,
+        filled: &Filled,
+    ) -> Result<(), CommandError> {
+        self.size(ctx, Kind::Standard, size)?;
+        let end = totals(cluster, &filled.layout);
+        let n_placed = filled.placed.len();
+        self.keys(ctx, phase("FIN", &end))?;
+        let (n_before, n_after) = (self.start.n_instances, end.n_instances);
+        let usage = gantry_placement::numbers::ratio(n_before, n_after);
+        let reasons = reasons(filled);
+        let main = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
+        self.keys(
+            ctx,
+            keys(&[
+                ("ALLOC_USAGE", fixed(usage, 8)),
+                ("ALLOC_INSTANCES", n_placed.to_string()),
+                ("ALLOC_FAIL_REASON", main.to_uppercase()),
+            ]),
+        )?;
+        let counts =
+            reasons.iter().map(|(reason, n)| (format!("ALLOC_{reason}_CNT"), n.to_string()));
+        self.keys(ctx, counts.collect())?;
+        let text = format!(
+            "Normal (fixed-size) allocation results:\n  - {n_placed:>3} instances allocated\n{}",
+            self.result(&end, filled)
+        );
+        self.people(ctx, &text)?;
+        if self.for_scripts {
+            print_keys(ctx, PREFIX, &keys(&[("OK", "1".to_owned())]))?;
+        }
+        ctx.set_document(Value::Object(std::mem::take(&mut self.document)));
+        Ok(())
+    }
+
+    fn result(&self, end: &Totals, filled: &Filled) -> String {
+        let reasons = reasons(filled);
+        let main = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());
+        let mut text = format!(
+            "  - most likely failure reason: {main}\n  - initial cluster score: {}\n  -   final \
+             cluster score: {}\n",
+            fixed(self.start.score, 8),
+            fixed(end.score, 8)
+        );
+        let mut used =
+            vec![("memory", end.memory_use()), ("disk", end.disk_use()), ("vcpu", end.vcpu_use())];
+        if self.has_spindles {
+            used.push(("spindles", end.spindle_use()));
+        }
+        let width = used.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+        for (name, part) in used {
+            let percent = fixed(part * 100.0, 2);
+            text.push_str(&format!("  - {name:>width$} usage efficiency: {percent:>5}%\n"));
+        }
+        text
+    }
+}
+
+fn size_parts(size: Size) -> Vec<(&'static str, String)> {
+    vec![
+        ("MEM", size.memory_mib.to_string()),
+        ("DSK", size.disk_mib.to_string()),
+        ("CPU", size.n_vcpus.to_string()),
+        ("SPN", size.n_spindles.to_string()),
+    ]
+}
+
+/// Why no more fits, the most frequent reason first.
+fn reasons(filled: &Filled) -> Vec<(FailMode, usize)> {
+    let mut reasons = filled.reasons();
+    reasons.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
+    reasons
+}
+
+fn phase(name: &str, totals: &Totals) -> Keys {
+    let all = [
+        ("SCORE", fixed(totals.score, 8)),
+        ("INST_CNT", totals.n_instances.to_string()),
+        ("MEM_FREE", totals.free_memory_mib.to_string()),
+        ("MEM_AVAIL", totals.available_memory_mib.to_string()),
+        ("MEM_RESVD", (totals.free_memory_mib - totals.available_memory_mib).to_string()),
+        ("MEM_INST", totals.instance_memory_mib.to_string()),
+        ("MEM_OVERHEAD", totals.other_memory_mib.to_string()),
+        ("MEM_EFF", fixed(totals.memory_use(), 8)),
+        ("DSK_FREE", totals.free_disk_mib.to_string()),
+        ("DSK_AVAIL", totals.available_disk_mib.to_string()),
+        ("DSK_RESVD", (totals.free_disk_mib - totals.available_disk_mib).to_string()),
+        ("DSK_INST", totals.used_disk_mib.to_string()),
+        ("DSK_EFF", fixed(totals.disk_use(), 8)),
+        ("SPN_FREE", totals.n_free_spindles.to_string()),
+        ("SPN_INST", totals.n_used_spindles.to_string()),
+        ("SPN_EFF", fixed(totals.spindle_use(), 8)),
+        ("CPU_INST", totals.n_vcpus.to_string()),
+        ("CPU_EFF", fixed(totals.vcpu_use(), 8)),
+        ("MNODE_MEM_AVAIL", totals.available_memory_max_mib.to_string()),
+        ("MNODE_DSK_AVAIL", totals.available_disk_max_mib.to_string()),
+    ];
+    all.into_iter().map(|(key, value)| (format!("{name}_{key}"), value)).collect()
+}
+
+/// What was used before, what more is used now, and what nobody can use.
+fn key_metrics(start: &Totals, end: &Totals) -> Keys {
+    let all = gantry_placement::cluster::Used::between(start, end);
+    let mut keys = Keys::new();
+    for (name, used) in ["USED", "POOL", "UNAV"].into_iter().zip(all) {
+        for (key, value) in [
+            ("CPU", used.n_vcpus.to_string()),
+            ("NPU", shown(used.n_cpus)),
+            ("MEM", used.memory_mib.to_string()),
+            ("DSK", used.disk_mib.to_string()),
+            ("SPN", used.n_spindles.to_string()),
+        ] {
+            keys.push((format!("KM_{name}_{key}"), value));
+        }
+    }
+    keys
+}

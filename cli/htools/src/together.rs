@@ -1,0 +1,38 @@
+//! Which nodes of this cluster can be out of service at the same time, by `hroller`'s rules.
+
+use gantry_framework::context::Context;
+use gantry_framework::error::CommandError;
+use gantry_placement::cluster::{Cluster, Layout, Preparation, Rules};
+use gantry_placement::index::NodeIdx;
+use gantry_placement::reboot::{Leave, Singles, reboot_graph, reboot_groups};
+
+use super::source::prepare;
+
+/// The cluster at one moment.
+pub struct Together {
+    cluster: Cluster,
+    layout: Layout,
+}
+
+impl Together {
+    pub async fn load(ctx: &mut Context<'_>) -> Result<Self, CommandError> {
+        let description = super::own::describe(ctx).await?;
+        let cluster = prepare(ctx, description, &Preparation::default(), 0)?;
+        Ok(Self { layout: Layout::reported(&cluster, Rules::default()), cluster })
+    }
+
+    /// The largest group among these nodes. It is empty if their guests fit nowhere else, or if
+    /// none of them takes instances.
+    pub fn largest(&self, names: &[&str]) -> Vec<&str> {
+        let Self { cluster, layout } = self;
+        let name = |node: NodeIdx| cluster.description.node(node).name.as_str();
+        let is_meant =
+            |&node: &NodeIdx| !cluster.capacity(node).is_offline && names.contains(&name(node));
+        let nodes: Vec<NodeIdx> = cluster.nodes().filter(is_meant).collect();
+        let leave = Leave { singles: Singles::Shared, copies: false };
+        let graph = reboot_graph(cluster, layout, &nodes, false);
+        let found = graph.and_then(|graph| reboot_groups(cluster, layout, &graph, leave).ok());
+        let first = found.and_then(|found| found.groups.into_iter().next());
+        first.into_iter().flat_map(|group| group.nodes).map(name).collect()
+    }
+}
