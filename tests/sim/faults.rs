@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gantry_daemon::simulated::world_name;
 use gantry_engine::state::NEXT_LEVELS;
 use gantry_hv::fake::FakeEffect;
 use gantry_link::sim::Dice;
 use gantry_model::ids::DiskUuid;
 use gantry_node::{CrashAt, CrashSpec};
+use gantry_sim::world_name;
 use gantry_storage::fake::{FakeLink, FakeStoreEffect};
 use gantry_store::Store;
 use gantry_wire::ErrorChain;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use gantry_daemon::simulated::derived_seed;
 use gantry_link::sim::Dice;
 use gantry_model::config::JobPlacement;
 use gantry_model::fault_injection;
@@ -10,6 +9,7 @@ use gantry_model::fault_injection::Guard;
 use gantry_model::opcodes::OpCode;
 use gantry_model::query::Resource;
 use gantry_runtime::simulate;
+use gantry_sim::derived_seed;
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

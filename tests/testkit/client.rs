@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use gantry_client::{Client, ClientError, InProcess};
-use gantry_daemon::simulated::derived_uuid;
 use gantry_link::sim::{SimLink, SimNetwork};
 use gantry_link::{Answer, Inbound, Link, Peer};
 use gantry_model::errors::Fault;
@@ -15,6 +14,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobStatus, LogLine};
 use gantry_model::messages::{NewJob, WAIT_MAX};
 use gantry_model::opcodes::OpRequest;
+use gantry_sim::derived_uuid;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use serde_json::Value;
 

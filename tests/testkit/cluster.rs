@@ -6,9 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use gantry_daemon::DaemonError;
-use gantry_daemon::simulated::{
-    CrashPlan, Machine, MachineNumber, Management, Surroundings, derived, derived_uuid,
-};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_hv::fake::FakeWorld;
 use gantry_link::ShownCertificate;
@@ -23,6 +20,9 @@ use gantry_model::names::NodeName;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_node::FakeScripts;
 use gantry_runtime::System;
+use gantry_sim::{
+    CrashPlan, Machine, MachineNumber, Management, Surroundings, derived, derived_uuid,
+};
 use gantry_storage::fake::FakeStore;
 use gantry_store::{Leadership, Snapshot, Store};
 use gantry_wire::{NodeId, Role};

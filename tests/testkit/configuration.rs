@@ -1,12 +1,12 @@
 //! What a simulated cluster begins with.
 
-use gantry_daemon::simulated::derived_uuid;
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
 use gantry_model::config::{Cluster, ClusterSettings, DiskTemplate, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
+use gantry_sim::derived_uuid;
 
 /// The first entry of the log: one group, one node, fake hypervisor and storage.
 pub(crate) fn first_entry(

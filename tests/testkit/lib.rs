@@ -21,7 +21,7 @@ mod trouble;
 
 pub use client::{JobEnd, SimClient};
 pub use cluster::SimCluster;
-pub use gantry_daemon::simulated::{
+pub use gantry_sim::{
     CrashPlan, CrashSchedule, MachineNumber, Management, OOB_PROGRAM, SimAuthority,
 };
 pub use links::guests_write;

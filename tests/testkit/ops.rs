@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use gantry_daemon::simulated::MachineNumber;
 use gantry_model::config::{DiskTemplate, JobPlacement};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::opcodes::{
@@ -13,6 +12,7 @@ use gantry_model::opcodes::{
     NodeRemove, NodeSetParams, RebootType, ReplaceMode, TestDelay,
 };
 use gantry_model::units::{MiB, Millis};
+use gantry_sim::MachineNumber;
 
 /// How long guests have to shut down.
 const SHUTDOWN_TIMEOUT: Millis = Millis(120_000);

@@ -1,11 +1,11 @@
 //! What an administrator does about instances that faults have left in disorder.
 
-use gantry_daemon::simulated::world_name;
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
 use gantry_model::config::{AdminState, Disk, Instance, MirrorRole};
 use gantry_model::jobs::JobStatus;
 use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
+use gantry_sim::world_name;
 use gantry_storage::fake::FakeDisk;
 
 use crate::{SimCluster, ops};

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use gantry_daemon::simulated::world_name;
 use gantry_node::CrashSpec;
+use gantry_sim::world_name;
 use gantry_store::Leadership;
 use tokio::task::JoinHandle;
 

@@ -25,7 +25,8 @@ use tokio::sync::{broadcast, watch};
 
 use crate::error::DaemonError;
 use crate::log_parts::LogParts;
-use crate::raft_carrier::{self, RaftCarrier};
+use crate::raft_transport;
+use crate::raft_transport::RaftCarrier;
 use crate::router::ClusterRouter;
 
 /// How long actors may take to stop. A node call that is under way is resumed after the restart, so
@@ -247,7 +248,7 @@ async fn start_actors(
     (config, journal): (NodeConfig, Journal),
 ) -> Result<NodeSide, DaemonError> {
     if let Some(store) = store {
-        raft_carrier::receive(system, store)?;
+        raft_transport::receive(system, store)?;
     }
     let started = NodeSide::start(system, config, journal).await;
     started.map_err(DaemonError::part("start the actors of the node"))

@@ -23,8 +23,8 @@ use tokio::sync::{broadcast, watch};
 
 use crate::assembly::{Assembly, CandidateParts, NodeParts, becomes_true};
 use crate::certificates::{Certificates, NodeRenewer};
-use crate::crash::CrashPoint;
 use crate::error::DaemonError;
+use crate::failpoints::CrashPoint;
 use crate::local_access::{self, LocalGroups};
 use crate::log_parts::LogParts;
 use crate::membership::NodeMembership;

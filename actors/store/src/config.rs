@@ -5,17 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+pub use gantry_engine::state::ENTRY_BYTES_MAX;
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::levels::Levels;
 use gantry_model::units::Timestamp;
 
 use crate::disk::Disk;
 use crate::forms::{RaftReply, RaftRequest};
-
-/// Largest encoded entry. The largest real one submits 5,000 jobs (about 3 MiB). Lower would refuse
-/// such a batch; higher and one entry with its envelope no longer fits a frame of the link, so it
-/// could be stored but never replicated.
-pub const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Most bytes of entries in one append message. Lower costs round trips while a follower catches
 /// up; higher lets one message delay heartbeats on a slow line.

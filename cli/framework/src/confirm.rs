@@ -26,11 +26,7 @@ pub async fn confirm(
 }
 
 /// Asks, and ends the command unless the answer is yes.
-pub async fn ask(
-    ctx: &mut Context<'_>,
-    question: &str,
-    yes: &str,
-) -> Result<(), CommandError> {
+pub async fn ask(ctx: &mut Context<'_>, question: &str, yes: &str) -> Result<(), CommandError> {
     match confirm(ctx, question, yes).await? {
         true => Ok(()),
         false => {

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
@@ -17,6 +18,10 @@ use crate::error::CommandError;
 use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
+
+/// How long a goodbye to the daemon may take. Without it the daemon holds the connection until it
+/// is silent for long; higher delays the end of commands when the daemon is gone.
+pub const GOODBYE_GRACE: Duration = Duration::from_millis(200);
 
 /// Most characters of a status. More would wrap on a terminal of 80 columns, and what has wrapped
 /// cannot be taken back.
@@ -67,7 +72,7 @@ impl Destination {
 
     pub async fn close(self) {
         if let Some(client) = self.client {
-            client.close(gantry_commands::run::GOODBYE_GRACE).await;
+            client.close(GOODBYE_GRACE).await;
         }
     }
 }
@@ -165,10 +170,7 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// When it cannot be reached.
-    pub async fn client_of(
-        &mut self,
-        other: &mut Destination,
-    ) -> Result<Client, CommandError> {
+    pub async fn client_of(&mut self, other: &mut Destination) -> Result<Client, CommandError> {
         self.swap_cluster(other);
         let client = self.client().await;
         self.swap_cluster(other);

@@ -1,11 +1,23 @@
 //! The binary: surroundings in, exit code out. Everything else is in the libraries.
 
+mod bridges;
+mod cluster_address;
+mod command_log;
+mod demo;
+mod doctor;
+mod extract;
+mod gateway;
+mod machine;
+mod own_address;
+mod tools;
+
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use gantry_commands::{ByStateDir, Io, run};
-use gantry_daemon::LocalMachine;
+
+use crate::machine::LocalMachine;
 
 const _: () = assert!(
     !gantry_daemon::FOR_TESTS || cfg!(debug_assertions),

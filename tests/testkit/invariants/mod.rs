@@ -12,9 +12,9 @@ pub mod nothing_left;
 pub mod released_locks;
 pub mod replicas_in_role;
 
-use gantry_daemon::simulated::world_name;
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
+use gantry_sim::world_name;
 
 /// The node's name in the fake hypervisor and storage.
 fn name_in_worlds(state: &ClusterState, node: NodeUuid) -> String {

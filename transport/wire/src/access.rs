@@ -5,6 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The Unix groups whose members may use the daemon's socket by default: administrators, readers,
+/// and readers who may also see consoles.
+pub const LOCAL_GROUPS: [&str; 3] = ["gantry-admin", "gantry-rdonly", "gantry-console"];
+
 /// What a node tells of itself. A guest takes a few hundred bytes: lower shortens what nodes with
 /// some thousand guests can say; higher lets one node hold up the master.
 const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;

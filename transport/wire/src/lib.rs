@@ -20,7 +20,7 @@ mod name;
 mod outcome;
 mod path;
 
-pub use access::{Access, Role};
+pub use access::{Access, LOCAL_GROUPS, Role};
 #[doc(hidden)] // for `codec_compiled_here!`
 pub use bytes::Bytes;
 pub use codec::{

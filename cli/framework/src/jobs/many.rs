@@ -101,10 +101,7 @@ pub async fn run_with_follow_ups(
 ///
 /// # Errors
 /// When one of them fails.
-pub async fn follow_submitted(
-    ctx: &mut Context<'_>,
-    end: &JobEnd,
-) -> Result<(), CommandError> {
+pub async fn follow_submitted(ctx: &mut Context<'_>, end: &JobEnd) -> Result<(), CommandError> {
     let jobs: Vec<JobId> = end.results.iter().flat_map(follow_ups).collect();
     if jobs.is_empty() {
         return Ok(());

@@ -68,11 +68,7 @@ const ARCHIVED: &str = "archived";
 ///
 /// # Errors
 /// When there were such fields.
-pub fn show(
-    ctx: &mut Context<'_>,
-    table: &Table,
-    style: &ListStyle,
-) -> Result<(), CommandError> {
+pub fn show(ctx: &mut Context<'_>, table: &Table, style: &ListStyle) -> Result<(), CommandError> {
     warn_unknown(ctx, &table.unknown_fields)?;
     if let Some(caveat) = &table.caveat {
         ctx.warn(&format!("Note: {caveat}."))?;

@@ -79,9 +79,7 @@ pub fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, Pa
 }
 
 /// The same for its hypervisor parameters, which the cluster checks: only it knows the hypervisor.
-pub fn hypervisor_changes(
-    pairs: &KeyValues,
-) -> Result<BTreeMap<String, String>, ParamsError> {
+pub fn hypervisor_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
     let change = |(name, value): &(String, KeyValue)| {
         let mut all = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
         let specs = all.find(|specs| specs.iter().any(|spec| spec.name == name));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gantry_client::views::InstanceStatusView;
 use gantry_client::{Client, ClientConfig};
+use gantry_daemon::DaemonError;
 use gantry_model::messages::ReadConsole;
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::InstanceStatus;
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 
 use super::Say;
 use super::stage::Stage;
-use crate::error::DaemonError;
 
 /// How long a guest may take to say that it is up: half a second here, more on a busy machine.
 const BOOT_WAIT: Duration = Duration::from_secs(30);

@@ -2,9 +2,9 @@
 //! the same obstacle are listed together.
 
 use gantry_engine::state::ClusterState;
-use gantry_framework::machine::tools::{Obstacle, Scenario};
 use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::forecast::{Obstacle, Scenario};
 use gantry_model::opcodes::OpCode;
 
 fn obstacle(why: impl Into<String>, advice: impl Into<String>) -> Obstacle {

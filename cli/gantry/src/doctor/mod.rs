@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_daemon::{NodeFile, StateDir};
 use gantry_framework::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
 use gantry_hv::kvm::{TrialError, try_kvm};
 use gantry_model::config::DiskTemplate;
 
 use self::limits::Limits;
-use crate::state_dir::{NodeFile, StateDir};
 
 /// Lets a guest execute under KVM; says what happened in place of that.
 type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), TrialError>>;

@@ -1,4 +1,4 @@
-//! Simulated machines: the real [`crate::Assembly`], with everything around it in memory.
+//! Simulated machines: the real [`gantry_daemon::Assembly`], with everything around it in memory.
 //!
 //! `gantry simulate` builds a copy of the user's cluster from them, and the testkit its clusters.
 //! Use them inside [`gantry_runtime::simulate`]. Deliberately absent: certificates (roles are
@@ -8,6 +8,7 @@ mod addresses;
 mod authority;
 mod crash;
 mod disk;
+pub mod forecast;
 mod machine;
 mod management;
 mod power;

@@ -5,33 +5,30 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
-use gantry_engine::state::{ClusterState, STATE_LEVELS};
+use gantry_daemon::DaemonError;
+use gantry_daemon::recovery::read_state;
+use gantry_engine::state::ClusterState;
 use gantry_framework::machine::tools::{
-    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
+    Confd, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Tools,
 };
 use gantry_framework::machine::{MachineError, MachineErrorKind};
 use gantry_gateway::UserChange;
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
 use gantry_link::identity::IdentityDir;
 use gantry_model::config::DetachedDisk;
+use gantry_model::forecast::{Forecast, Scenario};
 use gantry_model::hooks::HOOKS_TIME;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::units::Timestamp;
 use gantry_node::{ScriptDirectories, Scripts as _};
-use gantry_store::KeptLog;
 use gantry_wire::{ErrorChain, Role};
 use serde_json::{Map, Value, json};
 
-use crate::error::DaemonError;
 use crate::gateway;
 use crate::machine::{LocalMachine, refused};
 
 /// `groupadd` and `useradd` wait for the lock of their file, for 15 seconds at most.
 const ADD_TIME: Duration = Duration::from_secs(30);
-
-pub(crate) fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
-    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
-}
 
 impl Tools for LocalMachine {
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
@@ -60,7 +57,7 @@ impl Tools for LocalMachine {
 
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
         Box::pin(async {
-            crate::forecast::forecast(scenario).await.map_err(refused("simulate the cluster"))
+            gantry_sim::forecast::forecast(scenario).await.map_err(refused("simulate the cluster"))
         })
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_daemon::DaemonError;
 use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LEVEL};
-use gantry_framework::machine::tools::Scenario;
 use gantry_link::sim::SimConfig;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::{
@@ -13,6 +13,7 @@ use gantry_model::config::{
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::forecast::Scenario;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, SubmitJobs, cluster_path};
@@ -24,8 +25,7 @@ use gantry_store::{KeptLog, Leadership, Snapshot, Store};
 use gantry_wire::RequestId;
 use tokio::time::{Instant, sleep};
 
-use crate::error::DaemonError;
-use crate::simulated::{Machine, MachineNumber, OOB_PROGRAM, Surroundings};
+use crate::{Machine, MachineNumber, OOB_PROGRAM, Surroundings};
 
 /// The same question gets the same answer.
 const SEED: u64 = 1;

@@ -3,13 +3,13 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use gantry_daemon::DaemonError;
 use gantry_gateway::{UserChange, change_user};
 use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::stage::{START_WAIT, Stage};
-use crate::error::DaemonError;
 
 pub(super) const USER: &str = "demo";
 

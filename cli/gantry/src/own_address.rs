@@ -2,10 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
+use gantry_daemon::DaemonError;
 use gantry_framework::machine::DEFAULT_PORT;
 use gantry_model::names::NodeName;
-
-use crate::error::DaemonError;
 
 /// Any addresses outside, here of the ranges for documentation. Nothing is sent there.
 const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];

@@ -201,12 +201,12 @@ pub(super) fn allowed_paths(subject: &Subject) -> Finding {
 
 /// A node, for tests, that keeps its image files there.
 #[cfg(test)]
-pub(super) fn node_with_files_in(dir: &str) -> crate::state_dir::NodeFile {
+pub(super) fn node_with_files_in(dir: &str) -> gantry_daemon::NodeFile {
     use gantry_model::ids::{ClusterUuid, NodeUuid};
     use gantry_model::names::{ClusterName, NodeName};
     use uuid::Uuid;
-    crate::state_dir::NodeFile {
-        version: crate::state_dir::NodeFile::VERSION,
+    gantry_daemon::NodeFile {
+        version: gantry_daemon::NodeFile::VERSION,
         cluster: ClusterUuid(Uuid::from_u128(1)),
         cluster_name: ClusterName::new("cluster.example").expect("valid"),
         node: NodeUuid(Uuid::from_u128(2)),

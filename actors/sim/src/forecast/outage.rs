@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gantry_daemon::DaemonError;
+use gantry_daemon::recovery::read_state;
 use gantry_engine::state::ClusterState;
-use gantry_framework::machine::tools::{Forecast, Scenario, Stopped};
 use gantry_model::config::{AdminState, Instance};
+use gantry_model::forecast::{Forecast, Scenario, Stopped};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{InstanceFailover, NodeSetParams, SHUTDOWN_TIMEOUT};
@@ -15,9 +17,7 @@ use tokio::time::Instant;
 
 use super::obstacles;
 use super::twin::Twin;
-use crate::error::DaemonError;
-use crate::simulated::world_name;
-use crate::tools::read_state;
+use crate::world_name;
 
 /// How long the cluster is left alone: a minute until it gives a node up, and time for two retries.
 const ALONE: Duration = Duration::from_secs(300);
@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const STACK_BYTES: usize = 32 << 20;
 
 /// On a thread of its own, because a simulation has its own event loop and clock.
-pub(crate) async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
+pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
     let (send, result) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
     let playing = move || drop(send.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));

@@ -8,4 +8,4 @@ mod obstacles;
 mod outage;
 mod twin;
 
-pub(crate) use outage::forecast;
+pub use outage::forecast;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_daemon::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use gantry_engine::state::STATE_LEVELS;
 use gantry_host::{ImagePaths, Inline, NodeResources, Verdict};
 use gantry_hv::HypervisorRegistry;
@@ -37,7 +38,6 @@ use super::disk::{DiskUse, SimDisk};
 use super::management::Management;
 use super::power::Power;
 use super::seeds::{derived_seed, derived_uuid};
-use crate::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 
 /// A machine by its place, from 1 as in the names of nodes. The first holds the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

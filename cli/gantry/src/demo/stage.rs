@@ -5,6 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use gantry_daemon::{DaemonError, StateDir};
 use gantry_host::{Command, CommandRunner, ImagePaths, ProcessIdentity, RealRunner};
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use gantry_model::params::HypervisorKind;
@@ -13,8 +14,6 @@ use tokio::time::Instant;
 
 use super::Say;
 use super::web::{USER, WebInterface};
-use crate::error::DaemonError;
-use crate::state_dir::StateDir;
 
 /// How long a daemon may take to answer after its start.
 pub(super) const START_WAIT: Duration = Duration::from_secs(20);

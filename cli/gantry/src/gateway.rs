@@ -5,9 +5,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use gantry_client::Client;
+use gantry_daemon::DaemonError;
+use gantry_daemon::logging::TraceSink;
 use gantry_framework::machine::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs};
 use gantry_framework::machine::{MachineError, MachineErrorKind};
-use gantry_gateway::{GatewayError, OidcOptions, Options};
+use gantry_gateway::{GatewayError, OidcOptions, Options, TRACE_TARGET, TraceExport};
 use gantry_htools::propose_moves;
 use gantry_link::identity::lifetime_of;
 use gantry_model::units::Timestamp;
@@ -15,8 +17,13 @@ use gantry_wire::ErrorChain;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::error::DaemonError;
 use crate::machine::refused;
+
+/// Exports traces as those of `service`, if the environment names a collector.
+pub(crate) fn trace_sink(service: &str) -> Option<TraceSink> {
+    let layer = Box::new(TraceExport::from_environment(service)?);
+    Some(TraceSink { layer, target: TRACE_TARGET })
+}
 
 /// More would only take processors from the guests.
 const THREADS_MAX: usize = 4;
@@ -114,7 +121,7 @@ fn options(args: GatewayArgs) -> Options {
 }
 
 pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), MachineError> {
-    crate::logging::init("gantry-gateway", false, None, args.debug);
+    gantry_daemon::logging::init(false, None, args.debug, trace_sink("gantry-gateway"));
     if gantry_host::accounts::own_uid() == 0 {
         tracing::warn!("the gateway runs as root; a member of gantry-admin is enough");
     }
@@ -124,7 +131,7 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     let _ignored = (!std::io::stderr().is_terminal()).then(|| signal(SignalKind::hangup()));
     let stop = async move {
         // The gateway waits for this only when all its services listen.
-        crate::service::ready("serving");
+        gantry_daemon::service::ready("serving");
         tokio::select! {
             biased;
             _ = terminate.recv() => {}

@@ -9,10 +9,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use gantry_daemon::StateDir;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-
-use crate::state_dir::StateDir;
 
 /// Size from which on the file is moved aside, over the one before. Lower forgets what was run last
 /// month, higher fills the disk that the state lies on.

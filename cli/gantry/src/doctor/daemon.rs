@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, LocalTransport};
+use gantry_daemon::StateDirError;
 use gantry_framework::machine::Finding;
 use gantry_link::local::{LocalClient, LocalDialError};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
@@ -18,7 +19,6 @@ use gantry_wire::{BootId, ErrorChain, Role};
 use uuid::Uuid;
 
 use super::{Subject, failed, ok, show, warning};
-use crate::state_dir::StateDirError;
 
 /// How long the daemon may take to answer. Beyond it is stuck or the machine is.
 const HELLO_TIME_MAX: Duration = Duration::from_secs(3);

@@ -3,11 +3,11 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 
 use super::Say;
 use super::stage::Stage;
-use crate::error::DaemonError;
 
 /// Begins each script. A daemon is found by its command line, so no pid can be out of date.
 const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;

@@ -11,19 +11,18 @@ mod web;
 
 use std::path::{Path, PathBuf};
 
+use gantry_daemon::DaemonError;
 use gantry_model::params::HypervisorKind;
 use guests::Guests;
 use stage::Stage;
 pub(crate) use virtual_cluster::virtual_cluster;
-
-use crate::error::DaemonError;
 
 /// Where QEMU is on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 
 /// How the demo is to run.
 #[derive(Clone, Debug, Default)]
-pub struct DemoOptions {
+pub(crate) struct DemoOptions {
     /// Where to put it; a temporary directory if not given.
     pub directory: Option<PathBuf>,
     /// Leave it running at the end and say how to talk to it.
@@ -31,13 +30,13 @@ pub struct DemoOptions {
 }
 
 /// Says one line to the user.
-pub type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
+pub(crate) type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// Runs the demo.
 ///
 /// # Errors
 /// When anything that it shows does not happen. What it started is stopped then, too.
-pub async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
+pub(crate) async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
     let mut stage = Stage::set_up(options.directory.as_deref(), 3)?;
     let mut shown = tokio::select! {
         biased;

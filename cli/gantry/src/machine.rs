@@ -7,6 +7,16 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gantry_daemon::backends::hypervisors;
+use gantry_daemon::host_shutdown::{machine_goes_down, shut_guests_down};
+use gantry_daemon::local_access::LocalGroups;
+use gantry_daemon::recovery::{
+    ImportOptions, has_cluster_key, import, known_revision, read_log, recover,
+};
+use gantry_daemon::{
+    DaemonError, Ending, InitOptions, NodeFile, NodeOptions, RunningNode, StateDir, StateDirError,
+    init, join, service,
+};
 use gantry_framework::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
     Initialised, JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind,
@@ -21,23 +31,14 @@ use gantry_node::StartError;
 use gantry_store::OpenError;
 use gantry_wire::ErrorChain;
 
-use crate::backends::hypervisors;
 use crate::bridges::default_interfaces;
+use crate::cluster_address;
 use crate::demo::{DemoOptions, demo};
 use crate::doctor::{Subject, examine};
-use crate::error::DaemonError;
-use crate::host_shutdown::{machine_goes_down, shut_guests_down};
-use crate::init::{InitOptions, init};
-use crate::join::join;
-use crate::local_access::LocalGroups;
 use crate::own_address::{given_address, own_address};
-use crate::recovery::{ImportOptions, has_cluster_key, import, known_revision, read_log, recover};
-use crate::running::{Ending, NodeOptions, RunningNode};
-use crate::state_dir::{NodeFile, StateDir, StateDirError};
-use crate::{cluster_address, service};
 
 /// Environment variable that makes a daemon kill itself at a point of a node call or of a commit,
-/// for tests ([`crate::crash`]).
+/// for tests ([`gantry_daemon::failpoints`]).
 const CRASH_AT_VARIABLE: &str = "GANTRY_CRASH_AT";
 
 /// Pause before a node that has run is started once more after that has failed. Lower writes more
@@ -46,14 +47,19 @@ const START_AGAIN: Duration = Duration::from_secs(3);
 
 /// This machine.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LocalMachine;
+pub(crate) struct LocalMachine;
 
 impl Machine for LocalMachine {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>> {
         Box::pin(async move {
             // What started the daemon may have left it files, which no guest must inherit.
             close_fds::set_fds_cloexec_threadsafe(3, &[]);
-            crate::logging::init("gantry", args.log_json, args.log_level, args.debug);
+            gantry_daemon::logging::init(
+                args.log_json,
+                args.log_level,
+                args.debug,
+                crate::gateway::trace_sink("gantry"),
+            );
             run(args).await.map_err(refused("run the daemon"))
         })
     }
@@ -132,7 +138,7 @@ impl Machine for LocalMachine {
     }
 
     fn installed_unit(&self) -> Option<String> {
-        crate::service::installed_unit()
+        gantry_daemon::service::installed_unit()
     }
 
     fn node_name(&self, state_dir: &Path) -> Option<NodeName> {
@@ -172,7 +178,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         crash_at: std::env::var(CRASH_AT_VARIABLE).ok(),
     };
     adopt_orphans();
-    let mut serving = crate::local_access::announce(&options.state_dir);
+    let mut serving = gantry_daemon::local_access::announce(&options.state_dir);
     let mut has_run = false;
     loop {
         let node = match RunningNode::start(options.clone()).await {

@@ -5,13 +5,12 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use gantry_daemon::DaemonError;
 use gantry_framework::machine::DEFAULT_PORT;
 use gantry_host::{MovingAddress, RealRunner};
 use gantry_model::config::{ClusterSettings, MasterIpChoice, MasterIpSettings, host_of};
 use gantry_model::names::ClusterName;
 use tokio::net::TcpStream;
-
-use crate::error::DaemonError;
 
 /// How long the name of the cluster may take to be resolved. Most have no address; lower takes a
 /// slow resolver for that, higher delays every new cluster where there is none.
