@@ -20,11 +20,9 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::calls::{
-    cannot_move, disk_fault, disk_room, guest_fault, look_at_repository, mirror_state,
-    storage_units, volumes,
-};
+use crate::calls::{disk_room, look_at_repository, mirror_state, storage_units, volumes};
 use crate::env::{NodeEnv, pool_fault};
+use crate::faults::{cannot_move, disk_fault, guest_fault};
 
 /// The guests of the node at one moment. Every job asks for them, so their reports are shared.
 pub(crate) type Guests = Arc<[Arc<GuestReport>]>;

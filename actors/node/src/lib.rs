@@ -18,6 +18,7 @@ mod delays;
 mod env;
 mod facts;
 mod failpoints;
+mod faults;
 pub mod feed;
 mod health_check;
 pub mod journal;

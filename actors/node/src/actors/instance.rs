@@ -23,11 +23,12 @@ use tokio::time::Instant;
 
 use super::node::NodeActor;
 use crate::calls::{
-    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, find_guest, guest_fault,
-    hold_calls, release_calls, take_call,
+    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, find_guest, hold_calls,
+    release_calls, take_call,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
+use crate::faults::guest_fault;
 
 /// Most readers that wait for output of one guest. Each is a person or a program that looks; lower
 /// refuses some of a large audience, higher lets one client occupy the actor.

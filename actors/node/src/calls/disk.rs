@@ -25,21 +25,17 @@ use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
-use super::{CallHandler, instance};
+use super::CallHandler;
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 use crate::storage::disk_links;
-
-/// The fault of a storage error.
-pub(crate) fn fault(error: &StorageError, attempted: &str) -> Fault {
-    Fault::from_error(error.code(), attempted, error)
-}
 
 pub(super) fn storage_of(
     env: &NodeEnv,
     disk: &Volume,
     attempted: &str,
 ) -> Result<Arc<dyn Storage>, Fault> {
-    env.storage.get(disk.template()).map_err(|error| fault(&error, attempted))
+    env.storage.get(disk.template()).map_err(|error| disk_fault(&error, attempted))
 }
 
 /// The disk for people. Its job names the instance, of which the node only knows the id.
@@ -62,7 +58,7 @@ impl CallHandler for DiskCreate {
             let storage = storage_of(env, &self.disk, &attempted)?;
             let created = storage.create(self).await;
             env.resources_changed.notify_one();
-            Ok(created.map_err(|error| fault(&error, &attempted))?.outcome())
+            Ok(created.map_err(|error| disk_fault(&error, &attempted))?.outcome())
         }
         .boxed()
     }
@@ -81,10 +77,10 @@ impl CallHandler for DiskRemove {
             // It may still be attached from the guest's last run.
             disk_links::remove(env, &self.disk).await;
             let detached = storage.detach(&self.disk).await;
-            detached.map_err(|error| fault(&error, &attempted))?;
+            detached.map_err(|error| disk_fault(&error, &attempted))?;
             let removed = storage.remove(&self.disk).await;
             env.resources_changed.notify_one();
-            removed.map_err(|error| fault(&error, &attempted))?;
+            removed.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -101,9 +97,12 @@ impl CallHandler for DiskRename {
             let attempted = format!("make {} of {}", name_of(&self.disk), self.from);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(rename) = storage.capabilities().rename else {
-                return Err(fault(&StorageError::CannotRename(self.disk.template()), &attempted));
+                return Err(disk_fault(
+                    &StorageError::CannotRename(self.disk.template()),
+                    &attempted,
+                ));
             };
-            rename.rename(self).await.map_err(|error| fault(&error, &attempted))?;
+            rename.rename(self).await.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -137,7 +136,7 @@ impl CallHandler for DiskActivate {
             let (disk, verb) = (&self.disk, if self.active { "activate" } else { "deactivate" });
             let attempted = format!("{verb} {}", name_of(disk));
             let (storage, refused) =
-                (storage_of(env, disk, &attempted)?, |it| fault(&it, &attempted));
+                (storage_of(env, disk, &attempted)?, |it| disk_fault(&it, &attempted));
             if self.active {
                 let device = storage.attach(disk).await.map_err(refused)?;
                 disk_links::add(env, disk, &device, None).await;
@@ -181,7 +180,7 @@ impl CallHandler for DiskFence {
                 .fence(&self.disk)
                 .await
                 .map(CallOutcome::with_notes)
-                .map_err(|error| fault(&error, &attempted))
+                .map_err(|error| disk_fault(&error, &attempted))
         }
         .boxed()
     }
@@ -200,7 +199,7 @@ pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String>
             && let Err(error) = fence.note_clients(disk).await
         {
             warnings.push(
-                fault(&error, &format!("prepare the fencing of {}", name_of(disk))).one_line(),
+                disk_fault(&error, &format!("prepare the fencing of {}", name_of(disk))).one_line(),
             );
         }
     }
@@ -217,7 +216,7 @@ impl CallHandler for DiskCopy {
                 refuse_in_use(env, disk, &attempted).await?;
             }
             let copied = env.content.copy((&*from, &self.from), (&*to, &self.disk)).await;
-            copied.map(|()| CallOutcome::default()).map_err(|error| fault(&error, &attempted))
+            copied.map(|()| CallOutcome::default()).map_err(|error| disk_fault(&error, &attempted))
         }
         .boxed()
     }
@@ -252,13 +251,13 @@ pub(super) async fn used_by(
 ) -> Result<Option<gantry_model::params::HypervisorKind>, Fault> {
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
-        let running = running.map_err(|error| instance::fault(&error, attempted))?;
+        let running = running.map_err(|error| guest_fault(&error, attempted))?;
         let has_it = match (running, hypervisor.capabilities().hotplug) {
             (None, _) => false,
             (Some(_), None) => true,
             (Some(_), Some(hotplug)) => {
                 let devices = hotplug.devices(disk.instance).await;
-                let devices = devices.map_err(|error| instance::fault(&error, attempted))?;
+                let devices = devices.map_err(|error| guest_fault(&error, attempted))?;
                 devices.contains(&gantry_hv::DeviceId::Disk(disk.uuid))
             }
         };
@@ -286,7 +285,7 @@ impl CallHandler for DiskWriteImage {
             }
             let written =
                 env.content.write_image(&*storage, &self.disk, Path::new(&self.image)).await;
-            let format = written.map_err(|error| fault(&error, &attempted))?;
+            let format = written.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::with_notes(conversion(&self.image, format)))
         }
         .boxed()
@@ -317,7 +316,7 @@ impl CallHandler for DiskWipe {
             let storage = storage_of(env, &self.disk, &attempted)?;
             let begun = Instant::now();
             let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;
-            wiped.map_err(|error| fault(&error, &attempted))?;
+            wiped.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(wipe_outcome(self, begun.elapsed()))
         }
         .boxed()

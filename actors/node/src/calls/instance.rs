@@ -28,19 +28,15 @@ use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
 use crate::env::{NodeEnv, pool_fault};
+use crate::faults::{disk_fault, guest_fault};
 use crate::storage::disk_links;
-
-/// The fault of a hypervisor error.
-pub(crate) fn fault(error: &HvError, attempted: &str) -> Fault {
-    Fault::from_error(error.code(), attempted, error)
-}
 
 pub(super) fn hypervisor(
     env: &NodeEnv,
     kind: HypervisorKind,
     attempted: &str,
 ) -> Result<Arc<dyn Hypervisor>, Fault> {
-    env.hypervisors.get(kind).map_err(|error| fault(&error, attempted))
+    env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))
 }
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -> Recovery {
@@ -58,7 +54,7 @@ pub(crate) async fn find_guest(
 ) -> Result<Option<GuestReport>, Fault> {
     for hypervisor in env.hypervisors.iter() {
         let found = hypervisor.query(instance).await;
-        let found = found.map_err(|error| fault(&error, "look for a guest"))?;
+        let found = found.map_err(|error| guest_fault(&error, "look for a guest"))?;
         if found.is_some() {
             return Ok(found);
         }
@@ -86,7 +82,7 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
             Err(error) => {
                 let _logged = detach_all(env, &spec.disks[..n_attached]).await;
                 let attempted = format!("attach disk {} of instance {}", disk.index, spec.name);
-                let mut fault = disk::fault(&error, &attempted);
+                let mut fault = disk_fault(&error, &attempted);
                 if matches!(error, StorageError::NotFound { .. }) {
                     fault.chain.push("if it is lost, see `gnt-instance recreate-disks`".into());
                 }
@@ -114,7 +110,7 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         let opened = opened.map_err(|error| pool_fault(&error, &attempted))?;
         // Any other failure is the hypervisor's to report.
         if opened.is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy) {
-            return Err(disk::fault(&StorageError::InUse { name }, &attempted));
+            return Err(disk_fault(&StorageError::InUse { name }, &attempted));
         }
     }
     Ok(())
@@ -132,7 +128,7 @@ pub(super) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
         };
         if let Err(error) = detached {
             tracing::warn!(disk = %disk.uuid, %error, "could not detach a disk");
-            let fault = disk::fault(&error, &format!("disk {} is still attached", disk.index));
+            let fault = disk_fault(&error, &format!("disk {} is still attached", disk.index));
             notes.push(fault.one_line());
         }
     }
@@ -171,7 +167,7 @@ impl CallHandler for InstanceStart {
                     if matches!(hypervisor.query(spec.instance).await, Ok(None)) {
                         let _logged = detach_all(env, &spec.disks).await;
                     }
-                    Err(fault(&error, &attempted))
+                    Err(guest_fault(&error, &attempted))
                 }
             }
         }
@@ -192,7 +188,7 @@ pub(super) async fn refuse_second(
 ) -> Result<(), Fault> {
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(spec.instance).await;
-        let running = running.map_err(|error| fault(&error, attempted))?;
+        let running = running.map_err(|error| guest_fault(&error, attempted))?;
         let Some(report) = running else { continue };
         if report.hypervisor != spec.hvparams.kind() {
             let text = format!("it runs under hypervisor {}", report.hypervisor);
@@ -204,7 +200,7 @@ pub(super) async fn refuse_second(
                 asked: spec.epoch,
                 running: report.epoch,
             };
-            return Err(fault(&error, attempted));
+            return Err(guest_fault(&error, attempted));
         }
     }
     Ok(())
@@ -217,7 +213,7 @@ impl CallHandler for InstanceStop {
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             if let Some(epoch) = self.epoch {
                 let running = hypervisor.query(self.instance).await;
-                let running = running.map_err(|error| fault(&error, &attempted))?;
+                let running = running.map_err(|error| guest_fault(&error, &attempted))?;
                 if running.is_some_and(|report| report.epoch != epoch) {
                     let note = "the guest of another start was left alone".to_owned();
                     return Ok(CallOutcome::with_notes(vec![note]));
@@ -233,7 +229,7 @@ impl CallHandler for InstanceStop {
             let stopped = stopped.map_err(|error| match error {
                 // What became of the guest is all that there is to say.
                 HvError::StillRuns { .. } => Fault::new(error.code(), error.to_string()),
-                error => fault(&error, &attempted),
+                error => guest_fault(&error, &attempted),
             })?;
             let mut notes: Vec<String> = note(stopped).map(str::to_owned).into_iter().collect();
             notes.extend(detach_all(env, &self.disks).await);
@@ -271,7 +267,7 @@ impl CallHandler for InstanceReboot {
             let attempted = format!("reboot instance {}", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             let rebooted = hypervisor.reset(self.instance, self.mark).await;
-            rebooted.map_err(|error| fault(&error, &attempted))?;
+            rebooted.map_err(|error| guest_fault(&error, &attempted))?;
             Ok(CallOutcome::default())
         }
         .boxed()

@@ -18,9 +18,10 @@ use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::rpc::calls::{CallOutcome, InstanceRunOsScript, Recovery};
 
 use super::CallHandler;
-use super::disk::{await_closed, fault, refuse_in_use, storage_of};
+use super::disk::{await_closed, refuse_in_use, storage_of};
 use super::instance::detach_all;
 use crate::env::{NodeEnv, pool_fault};
+use crate::faults::disk_fault;
 
 /// The call is given up much earlier if nothing happens; this ends a script that only talks.
 const TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -131,7 +132,7 @@ async fn attach(
                 let text = format!("disk {} has no device on the node", disk.index);
                 return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
             }
-            Err(error) => return Err(fault(&error, attempted)),
+            Err(error) => return Err(disk_fault(&error, attempted)),
         }
     }
     Ok(paths)

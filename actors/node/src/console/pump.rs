@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::ConsoleRing;
-use crate::calls::guest_fault;
+use crate::faults::guest_fault;
 
 /// Most input in one message. A pasted screen fits; lower splits it, higher would let one message
 /// occupy a guest that reads a character at a time for minutes.

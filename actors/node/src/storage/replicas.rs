@@ -12,8 +12,8 @@ use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::calls::{disk_fault, guest_fault};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 
 /// How often running replicas are inspected. A fenced guest pauses this much longer when its link
 /// fails, and any other guest writes alone for this long before the log knows.

@@ -22,7 +22,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::sync::{oneshot, watch};
 
-use crate::calls::{cannot_move, guest_fault};
+use crate::faults::{cannot_move, guest_fault};
 use crate::transfer::incoming::{Coming, GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 

@@ -10,8 +10,9 @@ use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::InstanceActor;
-use crate::calls::{find_guest, guest_fault};
+use crate::calls::find_guest;
 use crate::env::NodeEnv;
+use crate::faults::guest_fault;
 
 pub(crate) async fn ask<T>(
     env: Arc<NodeEnv>,

@@ -17,8 +17,8 @@ use gantry_wire::ErrorChain;
 
 use super::NodeActor;
 use crate::actors::activate;
-use crate::calls::guest_fault;
 use crate::env::NodeEnv;
+use crate::faults::guest_fault;
 use crate::feed::{FeedEvent, FeedState};
 
 /// How often all guests are listed without a cause. Events tell everything sooner; this bounds how

@@ -16,7 +16,7 @@ use gantry_model::storage_units::VolumeDetails;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::{LocalActor, NodeActor};
-use crate::calls::disk_fault;
+use crate::faults::disk_fault;
 
 /// Between two measurements. Each reads about 50 files for a guest; higher blurs the graphs.
 const INTERVAL: Duration = Duration::from_secs(30);

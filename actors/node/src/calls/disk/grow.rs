@@ -10,9 +10,10 @@ use gantry_model::rpc::facts::{DiskRoom, Fact};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, Found, Storage, StorageError};
 
-use super::{fault, name_of, storage_of};
+use super::{name_of, storage_of};
 use crate::calls::{CallHandler, instance};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 
 /// A disk, which must exist.
 async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
@@ -24,7 +25,7 @@ async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, Storage
 /// How large a disk is on this node, and how much it could grow.
 pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
-    let refused = |error| fault(&error, &attempted);
+    let refused = |error| disk_fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;
 
     let found = storage.find(disk).await.map_err(refused)?;
@@ -48,15 +49,18 @@ impl CallHandler for DiskGrow {
             let attempted = format!("grow {} to {}", name_of(&self.disk), self.disk.size);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(grow) = storage.capabilities().grow else {
-                return Err(fault(&StorageError::CannotGrow(self.disk.template()), &attempted));
+                return Err(disk_fault(
+                    &StorageError::CannotGrow(self.disk.template()),
+                    &attempted,
+                ));
             };
             let size = async || storage.find(&self.disk).await.map(|found| Some(found?.size_bytes));
-            let old_size = size().await.map_err(|error| fault(&error, &attempted))?;
+            let old_size = size().await.map_err(|error| disk_fault(&error, &attempted))?;
             let grown = grow.grow(&self.disk).await;
             env.resources_changed.notify_one();
             let failure = match grown {
                 Ok(allocated) => return Ok(allocated.outcome()),
-                Err(error) => fault(&error, &attempted),
+                Err(error) => disk_fault(&error, &attempted),
             };
             if size().await.is_ok_and(|size| size == old_size) {
                 return Err(failure);
@@ -78,7 +82,7 @@ impl CallHandler for InstanceResizeDisk {
         async move {
             let disk = &self.disk;
             let attempted = format!("tell the guest the new size of {}", name_of(disk));
-            let refused = |error| instance::fault(&error, &attempted);
+            let refused = |error| guest_fault(&error, &attempted);
             let hypervisor = instance::hypervisor(env, self.hypervisor, &attempted)?;
             if hypervisor.query(disk.instance).await.map_err(refused)?.is_none() {
                 return Ok(CallOutcome::default());
@@ -89,7 +93,7 @@ impl CallHandler for InstanceResizeDisk {
             };
             let storage = storage_of(env, disk, &attempted)?;
             let found = existing(storage.as_ref(), disk).await;
-            let found = found.map_err(|error| fault(&error, &attempted))?;
+            let found = found.map_err(|error| disk_fault(&error, &attempted))?;
             resize.resize_disk(disk, found.size_bytes).await.map_err(refused)?;
             Ok(CallOutcome::default())
         }

@@ -16,9 +16,10 @@ use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;
 
-use super::{again, fault, name_of, storage_of};
+use super::{again, name_of, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
+use crate::faults::disk_fault;
 use crate::storage::replicas;
 
 /// How often it is looked whether the replicas are the same. Lower asks the storage more often than
@@ -38,9 +39,9 @@ pub(crate) async fn state(
 ) -> Result<MirrorState, Fault> {
     let storage = storage_of(env, disk, attempted)?;
     let Some(mirror) = storage.capabilities().mirror else {
-        return Err(fault(&StorageError::NotMirrored(disk.template()), attempted));
+        return Err(disk_fault(&StorageError::NotMirrored(disk.template()), attempted));
     };
-    mirror.state(disk).await.map_err(|error| fault(&error, attempted))
+    mirror.state(disk).await.map_err(|error| disk_fault(&error, attempted))
 }
 
 impl CallHandler for DiskSetRole {
@@ -49,10 +50,13 @@ impl CallHandler for DiskSetRole {
             let attempted = format!("make {} {}", name_of(&self.disk), self.role.as_str());
             let storage = storage_of(env, &self.disk, &attempted)?;
             let Some(mirror) = storage.capabilities().mirror else {
-                return Err(fault(&StorageError::NotMirrored(self.disk.template()), &attempted));
+                return Err(disk_fault(
+                    &StorageError::NotMirrored(self.disk.template()),
+                    &attempted,
+                ));
             };
             let done = mirror.set_role(&self.disk, self.role, self.force).await;
-            done.map_err(|error| fault(&error, &attempted))?;
+            done.map_err(|error| disk_fault(&error, &attempted))?;
             Ok(CallOutcome::default())
         }
         .boxed()
@@ -83,9 +87,9 @@ async fn change(
 ) -> Result<(), Fault> {
     let storage = storage_of(env, disk, attempted)?;
     let Some(mirror) = storage.capabilities().mirror else {
-        return Err(fault(&StorageError::NotMirrored(disk.template()), attempted));
+        return Err(disk_fault(&StorageError::NotMirrored(disk.template()), attempted));
     };
-    mirror.change(disk, change).await.map_err(|error| fault(&error, attempted))
+    mirror.change(disk, change).await.map_err(|error| disk_fault(&error, attempted))
 }
 
 impl CallHandler for DiskChangeReplica {
@@ -112,7 +116,7 @@ impl CallHandler for DiskChangeReplica {
                     return report(env).await;
                 };
                 let error = StorageError::ReplicaInTrouble { disk: self.disk.uuid, trouble };
-                return Err(fault(&error, &attempted));
+                return Err(disk_fault(&error, &attempted));
             }
             let changed = change(env, &self.disk, &self.change, &attempted).await;
             env.resources_changed.notify_one();
@@ -132,7 +136,7 @@ impl CallHandler for DiskChangeReplica {
                 }
                 MirrorState { .. } => StorageError::Outdated { disk },
             };
-            Err(fault(&error, &attempted))
+            Err(disk_fault(&error, &attempted))
         }
         .boxed()
     }
@@ -208,7 +212,7 @@ impl CallHandler for DiskAwaitSync {
                         Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
                         None => StorageError::NotSyncing { disk, missing, waited_s },
                     };
-                    return Err(fault(&error, &attempted));
+                    return Err(disk_fault(&error, &attempted));
                 }
                 tokio::time::sleep(SYNC_LOOK).await;
             }

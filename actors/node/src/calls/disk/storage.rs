@@ -10,9 +10,9 @@ use gantry_model::storage_units::{StorageKind, StorageUnit};
 use gantry_model::units::MiB;
 use gantry_storage::{Room, Storage, StorageError, VolumeGroups};
 
-use super::fault;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
+use crate::faults::disk_fault;
 
 fn groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, StorageError> {
     storage.capabilities().groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))
@@ -36,12 +36,12 @@ async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, 
 /// The storage units of one kind.
 pub(crate) async fn units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
     let units = units_of(env, kind).await;
-    units.map(Fact::StorageUnits).map_err(|error| fault(&error, "list storage units"))
+    units.map(Fact::StorageUnits).map_err(|error| disk_fault(&error, "list storage units"))
 }
 
 /// All external storage providers.
 pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
-    let refused = |error| fault(&error, "list storage providers");
+    let refused = |error| disk_fault(&error, "list storage providers");
     let storage = env.storage.get(DiskTemplate::Ext).map_err(refused)?;
     let able =
         storage.capabilities().providers.ok_or(StorageError::NotRegistered(DiskTemplate::Ext));
@@ -50,7 +50,7 @@ pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
 
 /// All logical volumes.
 pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
-    let refused = |error| fault(&error, "list volumes");
+    let refused = |error| disk_fault(&error, "list volumes");
     let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
     let volumes = groups(&*storage).map_err(refused)?.volumes().await;
     volumes.map(Fact::Volumes).map_err(refused)
@@ -66,7 +66,7 @@ impl CallHandler for StorageModify {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("change device {}", self.name);
-            let refused = |error| fault(&error, &attempted);
+            let refused = |error| disk_fault(&error, &attempted);
             let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
             let groups = groups(&*storage).map_err(refused)?;
             groups.set_allocatable(&self.name, self.allocatable).await.map_err(refused)?;
@@ -85,7 +85,7 @@ impl CallHandler for StorageRepair {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("repair volume group {}", self.group);
-            let refused = |error| fault(&error, &attempted);
+            let refused = |error| disk_fault(&error, &attempted);
             let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
             let groups = groups(&*storage).map_err(refused)?;
             groups.remove_missing(&self.group, self.remove_volumes).await.map_err(refused)?;

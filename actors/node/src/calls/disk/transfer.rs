@@ -23,9 +23,10 @@ use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
-use super::{again, fault, name_of, refuse_in_use, storage_of};
+use super::{again, name_of, refuse_in_use, storage_of};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
+use crate::faults::disk_fault;
 
 /// How many bytes are collected for one turn of the thread that writes. Lower costs more turns;
 /// higher stalls the stream for longer meanwhile.
@@ -100,8 +101,10 @@ impl CallHandler for DiskOffer {
                 refuse_in_use(env, &self.disk, &attempted).await?;
                 let storage = storage_of(env, &self.disk, &attempted)?;
                 let device = device_of(&*storage, &self.disk).await;
-                env.offers
-                    .set(self.disk.uuid, Some((to, device.map_err(|it| fault(&it, &attempted))?)));
+                env.offers.set(
+                    self.disk.uuid,
+                    Some((to, device.map_err(|it| disk_fault(&it, &attempted))?)),
+                );
             }
             Ok(CallOutcome::default())
         }
@@ -190,7 +193,7 @@ impl CallHandler for DiskFetch {
             refuse_in_use(env, &self.disk, &attempted).await?;
             let storage = storage_of(env, &self.disk, &attempted)?;
             let device =
-                device_of(&*storage, &self.disk).await.map_err(|it| fault(&it, &attempted))?;
+                device_of(&*storage, &self.disk).await.map_err(|it| disk_fault(&it, &attempted))?;
             let begun = tokio::time::Instant::now();
             let sent = fetch(env, self, device).await.map_err(|error| {
                 Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())

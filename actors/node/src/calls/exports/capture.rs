@@ -7,11 +7,12 @@ use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, InstanceCapture, Recovery};
 use gantry_storage::StorageError;
 
+use crate::calls::CallHandler;
 use crate::calls::disk::{again, await_closed, name_of, storage_of};
+use crate::calls::instance::hypervisor;
 use crate::calls::instance::live_copy::let_go;
-use crate::calls::instance::{fault, hypervisor};
-use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 
 const CAPTURE: &str = "capture the disks";
 
@@ -21,7 +22,7 @@ async fn take(
     call: &InstanceCapture,
     hypervisor: &dyn Hypervisor,
 ) -> Result<Option<String>, Fault> {
-    let refused = |error| fault(&error, CAPTURE);
+    let refused = |error| guest_fault(&error, CAPTURE);
     let report = hypervisor.query(call.instance).await.map_err(refused)?;
     let runs = report.is_some_and(|report| !report.state.is_over());
     let warning = match hypervisor.holds() {
@@ -43,7 +44,7 @@ async fn take(
             Some(able) => able.snapshot(origin, snapshot.uuid).await,
             None => Err(StorageError::NoSnapshots(origin.template())),
         };
-        taken.map_err(|error| disk::fault(&error, &attempted))?;
+        taken.map_err(|error| disk_fault(&error, &attempted))?;
     }
     Ok(warning)
 }
@@ -51,7 +52,9 @@ async fn take(
 async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
     let hypervisor = &*hypervisor(env, call.hypervisor, CAPTURE)?;
     let release = async || {
-        let_go(hypervisor, call.instance, &[]).await.map_err(|it| fault(&it, "resume the guest"))
+        let_go(hypervisor, call.instance, &[])
+            .await
+            .map_err(|it| guest_fault(&it, "resume the guest"))
     };
     // An earlier attempt may have left the guest paused, and snapshots of another moment.
     release().await?;
@@ -60,7 +63,7 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
         let storage = storage_of(env, snapshot, &attempted)?;
         // If it stays open, removing says so.
         let _open = await_closed(&*storage, snapshot).await;
-        storage.remove(snapshot).await.map_err(|error| disk::fault(&error, &attempted))?;
+        storage.remove(snapshot).await.map_err(|error| disk_fault(&error, &attempted))?;
     }
     if !call.take {
         return Ok(CallOutcome::default());

@@ -29,10 +29,11 @@ use gantry_wire::ErrorChain;
 use super::{DumpFile, open};
 use crate::call_output::Reporter;
 use crate::calls::disk::transfer::{Failure, connect, device_of, next_batch, on_thread};
-use crate::calls::disk::{again, await_closed, fault, name_of, refuse_in_use, storage_of};
+use crate::calls::disk::{again, await_closed, name_of, refuse_in_use, storage_of};
 use crate::calls::instance::detach_all;
 use crate::calls::{CallHandler, os_script};
 use crate::env::NodeEnv;
+use crate::faults::disk_fault;
 
 /// Longer than any dump. One that stalls is given up by the call's timeout.
 pub(crate) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -267,7 +268,7 @@ pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
 
 async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
     let (storage, bytes) = (storage_of(env, &call.disk, attempted)?, call.size.bytes());
-    let device = device_of(&*storage, &call.disk).await.map_err(|it| fault(&it, attempted))?;
+    let device = device_of(&*storage, &call.disk).await.map_err(|it| disk_fault(&it, attempted))?;
     let moved = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });
         let file = on_thread(env, move || File::options().read(true).write(writes).open(device));

@@ -6,15 +6,16 @@ use gantry_hv::{DeviceId, NewDevice};
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
 
-use super::{attach, detach_all, fault, hypervisor};
+use super::{attach, detach_all, hypervisor};
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 
 impl CallHandler for InstanceHotplug {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let (instance, attempted) = (self.instance, "change the running guest");
-            let refused = |error| fault(&error, attempted);
+            let refused = |error| guest_fault(&error, attempted);
             let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
             let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {
                 return Ok(CallOutcome::default());
@@ -26,7 +27,7 @@ impl CallHandler for InstanceHotplug {
                     let hotplug = hotplug()?;
                     // It stays attached after a failure, until the guest stops or it is removed.
                     let device = attach(env, volume, Some(&guest.name)).await;
-                    let device = device.map_err(|error| disk::fault(&error, attempted))?;
+                    let device = device.map_err(|error| disk_fault(&error, attempted))?;
                     let plugged =
                         hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await;
                     notes = disk::note_clients(env, std::slice::from_ref(volume)).await;

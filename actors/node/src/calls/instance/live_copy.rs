@@ -19,10 +19,11 @@ use tokio::net::UnixStream;
 
 use super::live_verify::Verifier;
 use super::migration::as_progress;
-use super::{attach, fault, hypervisor};
+use super::{attach, hypervisor};
 use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 use crate::transfer::incoming::{Coming, GuestDisk};
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 
@@ -57,7 +58,7 @@ pub(crate) async fn await_copies(
     instance: InstanceUuid,
     mut patience: Patience,
 ) -> Result<Option<Progress>, Fault> {
-    let (refused, mut last) = (|error| fault(&error, ATTEMPTED), Progress::default());
+    let (refused, mut last) = (|error| guest_fault(&error, ATTEMPTED), Progress::default());
     let copies = hypervisor.copies().map_err(refused)?;
     while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
         if std::mem::replace(&mut last, progress) != progress {
@@ -80,7 +81,7 @@ async fn begin(
     call: &InstanceCopyDisks,
     to: Option<&Receiver>,
 ) -> Result<(), Fault> {
-    let refused = |error| fault(&error, ATTEMPTED);
+    let refused = |error| guest_fault(&error, ATTEMPTED);
     let (copies, mut all) = (hypervisor.copies().map_err(refused)?, Vec::new());
     let tunnel = to.map(|to| Tunnel(env, call.instance, to));
     for (from, copy) in &call.disks {
@@ -88,7 +89,7 @@ async fn begin(
             Some(tunnel) => CopyTarget::Remote(tunnel),
             None => {
                 let device =
-                    attach(env, copy, None).await.map_err(|it| disk::fault(&it, ATTEMPTED))?;
+                    attach(env, copy, None).await.map_err(|it| disk_fault(&it, ATTEMPTED))?;
                 CopyTarget::Disk(copy, device)
             }
         };
@@ -145,7 +146,7 @@ async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
 impl CallHandler for InstanceCopyDisks {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (instance, refused) = (self.instance, |error| fault(&error, ATTEMPTED));
+            let (instance, refused) = (self.instance, |error| guest_fault(&error, ATTEMPTED));
             let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
@@ -188,7 +189,7 @@ impl CallHandler for InstanceCopyDisks {
                 }
                 CopyStage::Arrive => {
                     let arrived = async { hypervisor.copies()?.end_export(instance).await };
-                    arrived.await.map_err(|error| fault(&error, "take the guest over"))?;
+                    arrived.await.map_err(|error| guest_fault(&error, "take the guest over"))?;
                     let warnings = reserve(env, self).await;
                     return Ok(CallOutcome { warnings, ..CallOutcome::default() });
                 }

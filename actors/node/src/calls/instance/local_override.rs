@@ -16,9 +16,9 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
-use super::fault;
 use crate::calls::{CallHandler, find_guest};
 use crate::env::NodeEnv;
+use crate::faults::guest_fault;
 use crate::journal::LastStart;
 
 /// How long a start may take. One that has to attach disks and make interfaces takes seconds; lower
@@ -105,10 +105,10 @@ async fn start(
             stop_call(ended, None, Millis(0)).act(env).await?;
         }
         let hypervisor = env.hypervisors.get(spec.hvparams.kind());
-        let hypervisor = hypervisor.map_err(|error| fault(&error, &attempted))?;
+        let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
         if !is_paused {
             let again = hypervisor.start_again(instance, spec.epoch).await;
-            again.map_err(|error| fault(&error, &attempted))?;
+            again.map_err(|error| guest_fault(&error, &attempted))?;
         }
         let start = InstanceStart { spec: spec.clone(), paused: false };
         let started = tokio::time::timeout(LOCAL_START_TIME_MAX, start.act(env)).await;

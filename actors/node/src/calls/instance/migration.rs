@@ -15,17 +15,13 @@ use gantry_model::rpc::calls::{
 use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
-use super::{attach_all, detach_all, fault, hypervisor, refuse_second};
+use super::{attach_all, detach_all, hypervisor, refuse_second};
+use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
-use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
+use crate::faults::{cannot_move, disk_fault, guest_fault};
 use crate::transfer::incoming::{Arrival, IncomingDisks};
 use crate::transfer::tunnel::{Tunnels, post_copy};
-
-/// The fault of a hypervisor whose guests stay where they are.
-pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
-    fault(&HvError::Unsupported { kind, what: "move running guests" }, attempted)
-}
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
     let attempted = "check the outcome of a migration";
@@ -44,7 +40,7 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_
 async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Result<(), Fault> {
     for replica in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
         if mirror::state(env, replica, attempted).await?.role != Some(MirrorRole::Shared) {
-            return Err(disk::fault(&StorageError::NotShared { disk: replica.uuid }, attempted));
+            return Err(disk_fault(&StorageError::NotShared { disk: replica.uuid }, attempted));
         }
     }
     Ok(())
@@ -80,7 +76,7 @@ impl CallHandler for InstanceAccept {
             let disks = match self.with_disks && accepted.is_ok() {
                 true => {
                     let exported = export(&*hypervisor, spec, disks).await;
-                    Some(exported.map_err(|error| fault(&error, &attempted))?)
+                    Some(exported.map_err(|error| guest_fault(&error, &attempted))?)
                 }
                 false => None,
             };
@@ -97,7 +93,7 @@ impl CallHandler for InstanceAccept {
                 }
                 Err(error) => {
                     let _logged = detach_all(env, &spec.disks).await;
-                    Err(fault(&error, &attempted))
+                    Err(guest_fault(&error, &attempted))
                 }
             }
         }
@@ -118,7 +114,7 @@ impl CallHandler for InstanceMigrate {
                 // First, because work that waits between two calls may hold the guest's lock.
                 env.departures.end(self.instance);
                 let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
-                switched.await.map_err(|error| fault(&error, &attempted))?;
+                switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
             let under_way = env.departures.send(self, hypervisor, Tunnels::of(env)).await?;
@@ -155,7 +151,7 @@ impl CallHandler for InstanceResume {
             }
             let resumed = moves.resume(self.instance, self.epoch).await;
             env.resources_changed.notify_one();
-            resumed.map_err(|error| fault(&error, &attempted))?;
+            resumed.map_err(|error| guest_fault(&error, &attempted))?;
             let Some(post_copy) = self.rest_from.and(moves.post_copy()) else {
                 return Ok(CallOutcome::default());
             };
@@ -182,7 +178,7 @@ impl CallHandler for InstanceResume {
                     Recovery::Done(CallOutcome::default())
                 }
                 Ok(_) => Recovery::NotStarted,
-                Err(error) => Recovery::Unknown(fault(&error, attempted).one_line()),
+                Err(error) => Recovery::Unknown(guest_fault(&error, attempted).one_line()),
             }
         }
         .boxed()

@@ -16,11 +16,12 @@ use gantry_storage::{KeptSnapshots, Storage, StorageError};
 use gantry_wire::ErrorChain;
 use uuid::Uuid;
 
+use super::hypervisor;
 use super::live_copy::{await_copies, let_go};
-use super::{fault, hypervisor};
 use crate::calls::disk::{again, name_of, refuse_in_use, used_by};
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
+use crate::faults::{disk_fault, guest_fault};
 
 /// Longer than any copy. One that stalls is given up by the call's timeout.
 const COPY_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -38,7 +39,7 @@ impl Stored<'_> {
 
     fn failed(&self, verb: &str) -> impl Fn(StorageError) -> Fault + use<> {
         let attempted = format!("{verb} {}", name_of(self.0));
-        move |error| disk::fault(&error, &attempted)
+        move |error| disk_fault(&error, &attempted)
     }
 }
 
@@ -65,7 +66,7 @@ async fn take(
     call: &InstanceSnapshot,
     disks: &[Stored<'_>],
 ) -> Result<CallOutcome, Fault> {
-    let (instance, refused) = (call.instance, |error| fault(&error, TAKE));
+    let (instance, refused) = (call.instance, |error| guest_fault(&error, TAKE));
     discard(call, disks).await?;
     let (mut copies, mut others) = (Vec::new(), Vec::new());
     for it in disks {
@@ -115,7 +116,7 @@ async fn take(
 }
 
 async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
-    let (instance, refused) = (call.instance, |error| fault(&error, "reach the guest"));
+    let (instance, refused) = (call.instance, |error| guest_fault(&error, "reach the guest"));
     let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
     let stored = |disk| Ok(Stored(disk, disk::storage_of(env, disk, "use a snapshot")?));
     let disks = call.disks.iter().map(stored).collect::<Result<Vec<_>, Fault>>()?;

@@ -1,0 +1,21 @@
+//! Turns errors of hypervisors and storages into the faults that the master gets.
+
+use gantry_hv::HvError;
+use gantry_model::errors::Fault;
+use gantry_model::params::HypervisorKind;
+use gantry_storage::StorageError;
+
+/// The fault of a storage error.
+pub(crate) fn disk_fault(error: &StorageError, attempted: &str) -> Fault {
+    Fault::from_error(error.code(), attempted, error)
+}
+
+/// The fault of a hypervisor error.
+pub(crate) fn guest_fault(error: &HvError, attempted: &str) -> Fault {
+    Fault::from_error(error.code(), attempted, error)
+}
+
+/// The fault of a hypervisor whose guests stay where they are.
+pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
+    guest_fault(&HvError::Unsupported { kind, what: "move running guests" }, attempted)
+}
