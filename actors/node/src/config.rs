@@ -3,25 +3,20 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{
-    CommandRunner, ImagePaths, NodeResources, Pool, RealRunner, ResourceError,
-    occupied_memory_bytes,
-};
+use gantry_host::{CommandRunner, ImagePaths, Pool, RealRunner};
 use gantry_hv::HypervisorRegistry;
-use gantry_model::config::MasterIp;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{FollowMaster, LogHeld};
 use gantry_model::names::NodeName;
 use gantry_model::units::Timestamp;
-use gantry_model::verify::{Checkup, Problem};
 use gantry_storage::{Content, StorageRegistry};
 
 use crate::failpoints::CrashPoints;
 use crate::journal::Medium;
-use crate::master_ip::MachineAddress;
+use crate::machine::{Machine, ThisMachine};
+use crate::master_ip::{MachineAddress, MasterAddress};
 use crate::scripts::{ScriptDirectories, Scripts};
 
 /// Name of the journal in the state directory.
@@ -89,101 +84,6 @@ impl std::fmt::Debug for NodeConfig {
             .field("crash_points", &self.crash_points)
             .finish_non_exhaustive()
     }
-}
-
-/// Measures a machine. Called on a blocking thread.
-pub trait Machine: Send + Sync + 'static {
-    /// Its resources now.
-    ///
-    /// # Errors
-    /// When the machine does not say.
-    fn measure(&self) -> Result<NodeResources, ResourceError>;
-
-    /// Memory that a process occupies; none if it has ended.
-    fn occupied_bytes(&self, pid: u32) -> Option<u64>;
-
-    /// Whether a kernel counts what it uses; false if it is not a real one.
-    fn has_meters(&self) -> bool {
-        false
-    }
-
-    /// The file that resets the machine at once when `b` is written to it.
-    ///
-    /// # Errors
-    /// When it cannot be opened, or the machine is not a real one.
-    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
-        Err(std::io::ErrorKind::Unsupported.into())
-    }
-
-    /// What it lacks of the bridges, addresses and programs in a checkup, or for the daemon itself.
-    /// A machine that is not a real one lacks nothing.
-    fn problems(&self, _checkup: &Checkup, _state_dir: &Path) -> Vec<Problem> {
-        Vec::new()
-    }
-}
-
-/// The machine that this runs on.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ThisMachine;
-
-impl Machine for ThisMachine {
-    fn measure(&self) -> Result<NodeResources, ResourceError> {
-        NodeResources::measure()
-    }
-
-    fn occupied_bytes(&self, pid: u32) -> Option<u64> {
-        occupied_memory_bytes(pid)
-    }
-
-    fn has_meters(&self) -> bool {
-        true
-    }
-
-    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
-        std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
-    }
-
-    fn problems(&self, checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
-        crate::health_check::machine::problems(checkup, state_dir)
-    }
-}
-
-/// A machine of fixed size, for simulations.
-#[derive(Clone, Copy, Debug)]
-pub struct FixedMachine(pub NodeResources);
-
-impl Machine for FixedMachine {
-    fn measure(&self) -> Result<NodeResources, ResourceError> {
-        Ok(self.0)
-    }
-
-    /// Its guests are records.
-    fn occupied_bytes(&self, _: u32) -> Option<u64> {
-        None
-    }
-}
-
-/// Puts the address of the master on this machine, and takes it off. One thing at a time, each of
-/// which may be done again.
-pub trait MasterAddress: Send + Sync + 'static {
-    /// The machine gets it, and its neighbours are told. Where that is possible it goes by itself
-    /// after `term`: nobody may be left to take it off.
-    fn take<'a>(
-        &'a self,
-        address: &'a MasterIp,
-        term: Duration,
-    ) -> BoxFuture<'a, Result<(), Fault>>;
-
-    /// The machine has it for `term` from now on. `announce` tells the neighbours again.
-    fn keep<'a>(
-        &'a self,
-        address: &'a MasterIp,
-        term: Duration,
-        announce: bool,
-    ) -> BoxFuture<'a, Result<(), Fault>>;
-
-    /// The machine does not have it.
-    fn release<'a>(&'a self, address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>>;
 }
 
 /// The node's membership in the cluster: its keys and certificates, and its daemon. Implemented by

@@ -19,10 +19,12 @@ use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
 use crate::actors::{InstanceActor, NodeActor};
-use crate::config::{Machine, MasterAddress, Membership, NodeConfig};
+use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
 use crate::journal::{Journal, JournalError};
+use crate::machine::Machine;
+use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
 use crate::stops::Stops;
 use crate::transfer::incoming::Arrivals;

@@ -22,6 +22,7 @@ mod faults;
 pub mod feed;
 mod health_check;
 pub mod journal;
+mod machine;
 mod master_ip;
 mod metadata;
 mod scripts;
@@ -31,9 +32,9 @@ mod transfer;
 mod usage;
 
 pub use agent::{ADOPT_DEADLINE, NodeSide, PlatformBlocking, StartError};
-pub use config::{
-    FixedMachine, JOURNAL_FILE, Machine, MasterAddress, Membership, NodeConfig, ThisMachine,
-};
+pub use config::{JOURNAL_FILE, Membership, NodeConfig};
 pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
+pub use machine::{FixedMachine, Machine, ThisMachine};
+pub use master_ip::MasterAddress;
 pub use scripts::{FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts};

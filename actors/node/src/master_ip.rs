@@ -12,12 +12,33 @@ use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 
-use crate::config::MasterAddress;
-
 /// How long the script may take. It talks to the kernel, perhaps to a switch or a cloud; Ganeti's
 /// own pings for two seconds. Lower fails a slow one; higher leaves people longer in the dark about
 /// one that hangs.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Puts the address of the master on this machine, and takes it off. One thing at a time, each of
+/// which may be done again.
+pub trait MasterAddress: Send + Sync + 'static {
+    /// The machine gets it, and its neighbours are told. Where that is possible it goes by itself
+    /// after `term`: nobody may be left to take it off.
+    fn take<'a>(
+        &'a self,
+        address: &'a MasterIp,
+        term: Duration,
+    ) -> BoxFuture<'a, Result<(), Fault>>;
+
+    /// The machine has it for `term` from now on. `announce` tells the neighbours again.
+    fn keep<'a>(
+        &'a self,
+        address: &'a MasterIp,
+        term: Duration,
+        announce: bool,
+    ) -> BoxFuture<'a, Result<(), Fault>>;
+
+    /// The machine does not have it.
+    fn release<'a>(&'a self, address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>>;
+}
 
 /// The network of this machine.
 pub(crate) struct MachineAddress {

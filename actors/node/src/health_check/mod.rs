@@ -3,7 +3,6 @@
 //! It only looks. Whatever needs the configuration or another node is the master's to decide.
 
 mod lvm;
-pub(crate) mod machine;
 pub(crate) mod neighbors;
 mod shared_locks;
 

@@ -13,7 +13,7 @@ use nix::unistd::{AccessFlags, access};
 /// about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
-pub(crate) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
+pub(super) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
     let mut all = Vec::new();
     let mut report = |code, text, fix| all.push(Problem::new(code, text, fix));
     for bridge in &checkup.bridges {
