@@ -13,6 +13,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::node_path;
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, BlockingError, LocalRef, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
@@ -22,6 +23,7 @@ use crate::actors::{InstanceActor, NodeActor};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
+use crate::faults::guest_fault;
 use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
@@ -205,6 +207,31 @@ impl NodeEnv {
         let done = self.on_disk(attempted, move || work(&path)).await;
         let done = done.map_err(|error| pool_fault(&error, attempted))?;
         done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
+    }
+
+    /// What the kernel calls the present boot.
+    pub(crate) async fn boot_id(&self) -> Result<uuid::Uuid, Fault> {
+        let machine = Arc::clone(&self.machine);
+        let attempted = "read the id of the boot";
+        let measured = self.quick("measure the machine", move || machine.measure()).await;
+        let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
+        let failed = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
+        Ok(uuid::Uuid::from_u128(measured.map_err(failed)?.boot_id))
+    }
+
+    /// The guest, under whichever hypervisor it runs.
+    pub(crate) async fn find_guest(
+        &self,
+        instance: InstanceUuid,
+    ) -> Result<Option<GuestReport>, Fault> {
+        for hypervisor in self.hypervisors.iter() {
+            let found = hypervisor.query(instance).await;
+            let found = found.map_err(|error| guest_fault(&error, "look for a guest"))?;
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
     }
 
     async fn blocking<T: Send + 'static>(

@@ -1,6 +1,8 @@
 //! Answers to the questions that logical units ask before they decide. Looks only, changes nothing,
 //! but for the socket of a delay, which goes by itself when no delay comes.
 
+mod allocator;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -70,7 +72,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
             Err(error) => Err(error),
         }
         .map_err(|error| guest_fault(&error, "look for the guest")),
-        FactQuery::BootId => crate::calls::boot_id(&env).await.map(Fact::BootId),
+        FactQuery::BootId => env.boot_id().await.map(Fact::BootId),
         FactQuery::Host { name, must_be_free } => Ok(host(name, *must_be_free).await),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
@@ -121,12 +123,11 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
         }
         FactQuery::Hooks { hook } => crate::calls::hooks_there(&env, hook).await.map(Fact::Hooks),
         FactQuery::HasAllocator { program } => {
-            let found =
-                crate::scripts::allocator::find(&env, program, "look for an iallocator").await;
+            let found = allocator::find(&env, program, "look for an iallocator").await;
             found.map(|_| Fact::HasAllocator)
         }
         FactQuery::Allocator { program, options, request } => {
-            crate::scripts::allocator::ask(&env, program, options, request).await
+            allocator::ask(&env, program, options, request).await
         }
         FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
     };

@@ -26,6 +26,7 @@ mod machine;
 mod master_ip;
 mod metadata;
 mod scripts;
+mod shell;
 mod stops;
 mod storage;
 mod transfer;

@@ -3,7 +3,6 @@
 //!
 //! Deliberately absent: what they are told, what their failure means, and when they run.
 
-pub(crate) mod allocator;
 pub(crate) mod os_definitions;
 
 use std::collections::BTreeMap;

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 
 use super::node::NodeActor;
 use crate::calls::{
-    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, find_guest, hold_calls,
-    release_calls, take_call,
+    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, hold_calls, release_calls,
+    take_call,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
@@ -90,7 +90,7 @@ impl InstanceActor {
         self.looks += 1;
         let (number, env, instance) = (self.looks, Arc::clone(&self.env), self.instance);
         let look = async move {
-            let look = tokio::time::timeout(LOOK_TIMEOUT, find_guest(&env, instance));
+            let look = tokio::time::timeout(LOOK_TIMEOUT, env.find_guest(instance));
             look.await.unwrap_or_else(|_| {
                 let text = format!("no answer within {LOOK_TIMEOUT:?}");
                 Err(Fault::new(FaultCode::DeadlineExceeded, text))

@@ -17,13 +17,11 @@ use gantry_hv::{GuestIntent, HvError, Hypervisor, StoppedBy};
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
-use gantry_model::rpc::report::GuestReport;
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
@@ -45,21 +43,6 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -
         // The hypervisor was taken out of the node's set-up meanwhile: its guests cannot be seen.
         Err(fault) => Recovery::Unknown(fault.one_line()),
     }
-}
-
-/// The guest, under whichever hypervisor it runs.
-pub(crate) async fn find_guest(
-    env: &NodeEnv,
-    instance: InstanceUuid,
-) -> Result<Option<GuestReport>, Fault> {
-    for hypervisor in env.hypervisors.iter() {
-        let found = hypervisor.query(instance).await;
-        let found = found.map_err(|error| guest_fault(&error, "look for a guest"))?;
-        if found.is_some() {
-            return Ok(found);
-        }
-    }
-    Ok(None)
 }
 
 /// Attaches a disk for the guest with this name.

@@ -30,14 +30,12 @@ pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};
-pub(crate) use images::download::{Downloads, open_allowed};
+pub(crate) use images::download::Downloads;
 pub(crate) use images::{ImageCopy, serve as serve_image};
-pub(crate) use instance::find_guest;
 pub(crate) use instance::live_copy::receive_disk;
 pub(crate) use instance::live_verify::{ChecksumRequest, send_checksums};
 pub(crate) use instance::local_override::{PastMaster, act_past_master, ends_of_open, kill_guest};
 pub(crate) use node::hooks::{hooks_there, run_as_master};
-pub(crate) use node::machine::boot_id;
 pub(crate) use os_script::definitions as os_definitions;
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::Answers;
 use crate::env::NodeEnv;
 use crate::scripts::Scripts;
+use crate::storage::images::open_allowed;
 
 const HEAD_BYTES_MAX: usize = 8192;
 
@@ -108,7 +109,7 @@ fn head(status: Status, length: u64) -> String {
 }
 
 fn open_file(path: &Path, allowed: Option<&ImagePaths>) -> Option<(std::fs::File, u64)> {
-    let file = crate::calls::open_allowed(path, allowed.unwrap_or(&ImagePaths::anywhere())).ok()?;
+    let file = open_allowed(path, allowed.unwrap_or(&ImagePaths::anywhere())).ok()?;
     let length = file.metadata().ok()?.len();
     Some((file, length))
 }

@@ -157,7 +157,7 @@ pub(crate) async fn resume(env: &NodeEnv) {
     });
     let specs = starts.into_iter().flatten().map(|start| start.spec);
     for spec in specs.filter(|spec| spec.metadata.is_some()) {
-        let guest = crate::calls::find_guest(env, spec.instance).await;
+        let guest = env.find_guest(spec.instance).await;
         if guest.is_ok_and(|guest| guest.is_some_and(|it| it.epoch == spec.epoch)) {
             for warning in offer(env, &spec).await {
                 tracing::warn!(instance = %spec.name, "{warning}");

@@ -16,7 +16,6 @@ use gantry_host::Device;
 use gantry_model::config::Volume;
 use gantry_model::names::InstanceName;
 
-use crate::calls::boot_id;
 use crate::env::NodeEnv;
 
 const BOOT_FILE: &str = ".boot";
@@ -26,7 +25,7 @@ pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<
     let Device::Path(device) = at else { return };
     let (device, id) = (device.clone(), disk.uuid.to_string());
     let name = name.map(|name| format!("{name}:{}", disk.index));
-    let boot = boot_id(env).await.unwrap_or_default().to_string();
+    let boot = env.boot_id().await.unwrap_or_default().to_string();
     change(env, move |dir| {
         std::fs::create_dir_all(dir)?;
         if !dir.join(BOOT_FILE).exists() {
@@ -55,7 +54,7 @@ pub(crate) async fn forget_earlier_boot(env: &NodeEnv) {
     if !directory(env).exists() {
         return;
     }
-    let boot = boot_id(env).await.ok().map(|boot| boot.to_string());
+    let boot = env.boot_id().await.ok().map(|boot| boot.to_string());
     change(env, move |dir| match std::fs::read_to_string(dir.join(BOOT_FILE)) {
         Ok(made_in) if Some(&made_in) == boot.as_ref() => Ok(()),
         _ => std::fs::remove_dir_all(dir),

@@ -5,15 +5,18 @@
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
+use gantry_host::{ImagePathError, ImagePaths};
 use gantry_model::config::images::ImageContent;
 use gantry_model::ids::ImageUuid;
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, IMAGE_DIR};
 use gantry_model::units::MiB;
 use gantry_storage::sha256_of;
+use gantry_wire::ErrorChain;
 
 /// The files of one image.
 #[derive(Clone)]
@@ -89,4 +92,23 @@ impl ImageFiles {
         }
         Ok(())
     }
+}
+
+/// Opens a regular file that guests may be given.
+///
+/// The path is checked again once it is open, so that no link can be changed in between.
+pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
+    let refuse =
+        |accepted: &str| io::Error::other(format!("{} must be {accepted}", path.display()));
+    let not_allowed = |error: ImagePathError| refuse(&ErrorChain(&error).to_string());
+    allowed.check(path).map_err(not_allowed)?;
+    // Opening a pipe would wait.
+    if !path.is_file() {
+        return Err(refuse("a regular file"));
+    }
+    let file = File::open(path)?;
+    allowed
+        .check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))
+        .map_err(not_allowed)?;
+    Ok(file)
 }

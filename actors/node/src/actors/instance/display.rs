@@ -20,7 +20,6 @@ use tokio::time::timeout;
 
 use super::InstanceActor;
 use super::guest_requests::ask;
-use crate::calls::find_guest;
 
 /// Viewers of one guest. Each makes the hypervisor encode the screen again.
 const LINES_MAX: usize = 8;
@@ -113,7 +112,7 @@ impl Handler<ConnectDisplay> for InstanceActor {
     ) {
         let (env, instance) = (Arc::clone(&self.env), self.instance);
         let connecting = async move {
-            let guest = find_guest(&env, instance).await?;
+            let guest = env.find_guest(instance).await?;
             let name = guest.ok_or_else(|| refused("the guest is not running"))?.name;
             let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
             let opened = ask(env, instance, "open the display", question).await?;

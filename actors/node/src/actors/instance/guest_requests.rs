@@ -10,7 +10,6 @@ use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::InstanceActor;
-use crate::calls::find_guest;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 
@@ -21,7 +20,7 @@ pub(crate) async fn ask<T>(
     question: impl AsyncFnOnce(Arc<dyn Hypervisor>) -> Result<T, HvError>,
 ) -> Result<T, Fault> {
     let refused = |error| guest_fault(&error, attempted);
-    let guest = find_guest(&env, instance).await?;
+    let guest = env.find_guest(instance).await?;
     let guest = guest.ok_or(HvError::NotRunning { instance }).map_err(refused)?;
     question(env.hypervisors.get(guest.hypervisor).map_err(refused)?).await.map_err(refused)
 }

@@ -15,9 +15,9 @@ use gantry_model::messages::{RunOnce, RunProgress, RunState};
 use gantry_model::rpc::calls::Ran;
 use gantry_runtime::{Context, Handler, Reply};
 
-use super::shell::shell;
 use crate::actors::NodeActor;
 use crate::env::NodeEnv;
+use crate::shell::shell;
 
 const ATTEMPTED: &str = "run the command";
 

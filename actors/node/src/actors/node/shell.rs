@@ -8,54 +8,16 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use gantry_host::fs::durable;
-use gantry_host::{Command, CommandError};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{PutFile, RunShell};
 use gantry_model::rpc::calls::Ran;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
-use crate::env::{NodeEnv, pool_fault};
-
-/// Most bytes of output in an answer. Lower cuts long listings, higher may not fit a message.
-const OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Runs its arguments with one stream for both outputs, and ends that with the exit status.
-const WRAPPER: &str = r#""$@" 2>&1; printf '\n%d' $?"#;
-
-/// `/bin/sh` with the variables that `docs/maintenance.md` promises.
-pub(crate) fn shell(env: &NodeEnv) -> Command {
-    Command::new("/bin/sh")
-        .env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/root".into()))
-        .env("GANTRY_NODE", env.name.as_str())
-        .env("GANTRY_STATE_DIR", &env.state_dir)
-        .env("GANTRY_PROGRAM", gantry_host::own_program().unwrap_or_default())
-        .env("GANTRY_PID", std::process::id().to_string())
-}
-
-/// Runs a program and keeps its output, whatever its exit status.
-pub(crate) async fn run(env: &NodeEnv, words: &[&str], timeout: Duration) -> Result<Ran, Fault> {
-    let command = shell(env).args(["-c", WRAPPER, "sh"]).args(words).timeout(timeout);
-    let failed = |text: String| Fault::new(FaultCode::EnvironmentError, text);
-    let output = env.programs.run(command).await.map_err(|error| match error {
-        CommandError::TimedOut { stdout_tail, .. } => {
-            let seconds = timeout.as_secs();
-            failed(format!("the command was killed after {seconds} s; it said: {stdout_tail:?}"))
-        }
-        error => Fault::from_error(FaultCode::EnvironmentError, "run the command", &error),
-    })?;
-    ran(&output.text()).ok_or_else(|| failed("the exit status of the command is unknown".into()))
-}
-
-fn ran(text: &str) -> Option<Ran> {
-    let (output, status) = text.rsplit_once('\n')?;
-    let kept = &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)];
-    let cut = if kept.len() < output.len() { "\n[cut off]\n" } else { "" };
-    Some(Ran { status: status.parse().ok()?, output: format!("{kept}{cut}") })
-}
+use crate::env::pool_fault;
+use crate::shell::run;
 
 impl Handler<RunShell> for NodeActor {
     fn handle(

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use gantry_host::{BulkWriter, Command, CommandError, ImagePathError, ImagePaths};
+use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
 use gantry_model::config::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::ids::ImageUuid;
 use gantry_model::progress::{Activity, Progress};
@@ -19,7 +18,7 @@ use gantry_wire::ErrorChain;
 
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
-use crate::storage::images::ImageFiles;
+use crate::storage::images::{ImageFiles, open_allowed};
 
 /// Longer than any download. One that stalls is ended by curl.
 const DOWNLOAD_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -148,23 +147,6 @@ pub(crate) async fn wait(
         }
         Err(_) => on_thread(env, move || Ok(Some(progress(&files)))).await,
     }
-}
-
-/// The path is checked again once it is open, so that no link can be changed in between.
-pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
-    let refuse =
-        |accepted: &str| io::Error::other(format!("{} must be {accepted}", path.display()));
-    let not_allowed = |error: ImagePathError| refuse(&ErrorChain(&error).to_string());
-    allowed.check(path).map_err(not_allowed)?;
-    // Opening a pipe would wait.
-    if !path.is_file() {
-        return Err(refuse("a regular file"));
-    }
-    let file = File::open(path)?;
-    allowed
-        .check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))
-        .map_err(not_allowed)?;
-    Ok(file)
 }
 
 /// A file of the node is copied among the downloads, so that it cannot change after the check.

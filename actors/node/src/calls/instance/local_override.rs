@@ -16,7 +16,7 @@ use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
 use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
-use crate::calls::{CallHandler, find_guest};
+use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 use crate::journal::LastStart;
@@ -43,7 +43,7 @@ pub(crate) async fn act_past_master(
     what: PastMaster,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
-    let guest = find_guest(env, instance).await?;
+    let guest = env.find_guest(instance).await?;
     let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
     let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
     match what {

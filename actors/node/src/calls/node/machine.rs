@@ -12,11 +12,10 @@ use gantry_model::rpc::calls::{
     Answered, CallOutcome, NodePowerCycle, NodeRunRestricted, Recovery,
 };
 use gantry_model::search_paths::DEFAULT_STATE_DIR;
-use uuid::Uuid;
 
-use crate::actors::node::shell;
 use crate::calls::CallHandler;
 use crate::env::{NodeEnv, pool_fault};
+use crate::shell;
 
 /// The time between the answer and the reset, as in Ganeti. Lower and a master that resets itself
 /// may not have recorded the end of the job.
@@ -43,19 +42,10 @@ impl CallHandler for NodeRunRestricted {
     }
 }
 
-/// What the kernel calls the present boot.
-pub(crate) async fn boot_id(env: &NodeEnv) -> Result<Uuid, Fault> {
-    let (machine, attempted) = (Arc::clone(&env.machine), "read the id of the boot");
-    let measured = env.quick("measure the machine", move || machine.measure()).await;
-    let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
-    let failed = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
-    Ok(Uuid::from_u128(measured.map_err(failed)?.boot_id))
-}
-
 impl CallHandler for NodePowerCycle {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            if boot_id(env).await? != self.boot {
+            if env.boot_id().await? != self.boot {
                 return Ok(CallOutcome::with_notes(vec!["the machine has booted since".into()]));
             }
             // The nodes of a demo must not reset the laptop that they run on.

@@ -15,7 +15,7 @@ use crate::env::{NodeEnv, pool_fault};
 
 /// Runs a program with its request in a file, which only it and its user can read, and gives back
 /// what it has written.
-pub(crate) async fn ask(
+pub(super) async fn ask(
     env: &NodeEnv,
     name: &str,
     options: &[String],
@@ -39,7 +39,7 @@ pub(crate) async fn ask(
 ///
 /// # Errors
 /// When it is not there.
-pub(crate) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
+pub(super) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
     let (scripts, wanted) = (Arc::clone(&env.scripts), name.to_owned());
     let found = env.quick("look for an iallocator", move || scripts.allocator(&wanted)).await;
     found.map_err(|error| pool_fault(&error, attempted))?.ok_or_else(|| {
