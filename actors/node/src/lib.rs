@@ -10,6 +10,7 @@
 
 mod actors;
 mod agent;
+mod bulk;
 mod call_output;
 mod calls;
 mod config;

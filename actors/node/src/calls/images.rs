@@ -26,12 +26,13 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
 use super::CallHandler;
-use super::disk::transfer::{Failure, connect, device_of, on_thread};
+use super::disk::transfer::{Failure, device_of, on_thread};
 use super::disk::{again, await_closed, refuse_in_use, storage_of};
 use super::exports::dump::{
     Canceled, DUMP_TIME, Oversight, Sink, Source, carry, failed, hear, say,
 };
 use super::instance::detach_all;
+use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::storage::images::ImageFiles;
 
@@ -227,7 +228,7 @@ async fn fetch(
     let mut warnings = Vec::new();
     for (node, address) in from {
         let fetched = async {
-            let mut stream = connect::<ImageCopy>(env, (*node, address), &image).await?;
+            let mut stream = connect::<ImageCopy>(env.link.get(), *node, address, &image).await?;
             let first = hear(&mut stream).await??;
             let (place, name) = (files.clone(), part.clone());
             let file = on_thread(env, move || {

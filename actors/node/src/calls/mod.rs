@@ -21,7 +21,7 @@ pub(crate) use backup::{BackupWorks, look as look_at_repository};
 pub(crate) use disk::grow::room as disk_room;
 pub(crate) use disk::mirror::state as mirror_state;
 pub(crate) use disk::storage::{providers, units as storage_units, volumes};
-pub(crate) use disk::transfer::{DiskPart, Offers, connect, send_part};
+pub(crate) use disk::transfer::{DiskPart, Offers, send_part};
 pub(crate) use exports::cross_cluster::{
     OffersAbroad, Wanted, look as look_abroad, serve as serve_abroad,
 };

@@ -8,7 +8,7 @@ use gantry_model::verify::Checkup;
 use gantry_runtime::BulkKind;
 use gantry_wire::Access;
 
-use crate::calls::connect;
+use crate::bulk::connect;
 use crate::env::NodeEnv;
 
 /// Lower reports a node that is only busy; higher makes `verify` stop waiting for this node.
@@ -25,11 +25,9 @@ impl BulkKind for Probe {
 
 pub(super) async fn unreached(env: &NodeEnv, checkup: &Checkup) -> Vec<NodeUuid> {
     let probe = async |(node, address): &(NodeUuid, String)| {
-        let connecting = connect::<Probe>(env, (*node, address), &());
+        let connecting = connect::<Probe>(env.link.get(), *node, address, &());
         let is_reached = match tokio::time::timeout(CONNECT_TIME, connecting).await {
-            Ok(Err(failure)) => failure
-                .downcast_ref::<BulkError>()
-                .is_some_and(|error| !matches!(error, BulkError::Unreachable { .. })),
+            Ok(Err(error)) => !matches!(error, BulkError::Unreachable { .. }),
             Ok(Ok(_)) => true,
             Err(_) => false,
         };

@@ -6,22 +6,22 @@
 //! needs that between the calls too. Deliberately absent: what happens on the other node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
-use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
+use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
+use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
-use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::sync::{oneshot, watch};
 
+use crate::bulk::connect;
 use crate::faults::{cannot_move, guest_fault};
 use crate::transfer::incoming::{Coming, GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
@@ -137,23 +137,6 @@ struct LinkPassage {
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
 }
 
-/// Opens a stream to the node that has accepted a guest.
-pub(crate) async fn connect<Kind: BulkKind<Header = Coming>>(
-    link: Option<&Weak<dyn Link>>,
-    (target, address): (NodeUuid, &str),
-    coming: Coming,
-) -> Result<BulkStream, BulkError> {
-    let unreachable = |reason: String| BulkError::Unreachable { node: target.to_string(), reason };
-    let link = link.and_then(Weak::upgrade);
-    let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
-    // A node that does not hold the log knows only the master.
-    let found = tokio::net::lookup_host(address).await;
-    let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
-    link.know(target.into(), addrs.collect());
-    let header = gantry_wire::encode(&coming).map_err(|error| unreachable(error.to_string()))?;
-    link.open_bulk(target.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
-}
-
 impl Passage for LinkPassage {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         async move {
@@ -162,13 +145,15 @@ impl Passage for LinkPassage {
                 instance,
                 why: ErrorChain(error).to_string(),
             };
-            let to = (self.call.target, &*self.call.target_address);
+            let node = self.call.target;
+            let address = &*self.call.target_address;
             let coming = Coming { instance, epoch: self.call.epoch };
             if self.call.limits.post_copy {
-                let opened = self.tunnels.open::<GuestPages>(to, coming).await;
+                let opened = self.tunnels.open::<GuestPages>(node, address, coming).await;
                 return opened.map_err(|error| not_sent(&*error));
             }
-            let stream = connect::<GuestMemory>(self.tunnels.link.as_ref(), to, coming).await;
+            let link = self.tunnels.link.as_ref();
+            let stream = connect::<GuestMemory>(link, node, address, &coming).await;
             let stream = stream.map_err(|error| not_sent(&error))?;
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
             let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();

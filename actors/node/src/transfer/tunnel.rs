@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use crate::actors::NodeActor;
+use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::transfer::incoming::Coming;
-use crate::transfer::outgoing::connect;
 
 /// Bytes taken from a hypervisor at once. Lower costs more system calls.
 const PIECE_BYTES: usize = 128 * 1024;
@@ -76,10 +76,11 @@ impl Tunnels {
     /// Opens one to the node that has accepted a guest, and returns the hypervisor's end.
     pub(crate) async fn open<Kind: BulkKind<Header = Coming>>(
         &self,
-        to: (NodeUuid, &str),
+        node: NodeUuid,
+        address: &str,
         coming: Coming,
     ) -> Result<UnixStream, Failure> {
-        let stream = connect::<Kind>(self.link.as_ref(), to, coming).await?;
+        let stream = connect::<Kind>(self.link.as_ref(), node, address, &coming).await?;
         let (ours, theirs) = UnixStream::pair()?;
         // A socket belongs to the thread that has registered it.
         let ours = ours.into_std()?;

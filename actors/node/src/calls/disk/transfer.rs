@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_link::{BulkOpen, BulkStream, Peer};
+use gantry_link::{BulkStream, Peer};
 use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
@@ -24,6 +24,7 @@ use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
 use super::{again, name_of, refuse_in_use, storage_of};
+use crate::bulk::connect;
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
@@ -156,24 +157,12 @@ pub(crate) async fn next_batch(
     Ok(false)
 }
 
-/// Opens a transfer to a node whose daemon listens at `host:port`.
-pub(crate) async fn connect<Kind: BulkKind>(
-    env: &NodeEnv,
-    (node, address): (NodeUuid, &str),
-    header: &Kind::Header,
-) -> Result<BulkStream, Failure> {
-    let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
-    // A node that does not hold the log knows only the master.
-    link.know(node.into(), tokio::net::lookup_host(address).await?.collect());
-    let open = BulkOpen { kind: Kind::KIND.into(), header: gantry_wire::encode(header)?.into() };
-    Ok(link.open_bulk(node.into(), open).await?)
-}
-
 async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, Failure> {
     let end = call.offset.0.checked_add(call.size.0).filter(|end| *end <= call.disk.size.0);
     let bytes = call.offset.bytes()..end.ok_or("the part is not inside the disk")? << 20;
     let part = DiskPart { disk: call.from, bytes: bytes.clone(), compression: call.compression };
-    let mut stream = connect::<DiskPart>(env, (call.source, &call.source_address), &part).await?;
+    let mut stream =
+        connect::<DiskPart>(env.link.get(), call.source, &call.source_address, &part).await?;
     let is_blank = call.is_blank;
     let mut writer = on_thread(env, move || PartWriter::open(&device, bytes, is_blank)).await?;
     let mut has_ended = false;

@@ -27,8 +27,9 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
 use super::{DumpFile, open};
+use crate::bulk::connect;
 use crate::call_output::Reporter;
-use crate::calls::disk::transfer::{Failure, connect, device_of, next_batch, on_thread};
+use crate::calls::disk::transfer::{Failure, device_of, next_batch, on_thread};
 use crate::calls::disk::{again, await_closed, name_of, refuse_in_use, storage_of};
 use crate::calls::instance::detach_all;
 use crate::calls::{CallHandler, os_script};
@@ -214,7 +215,8 @@ async fn export(
         return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, oversight)
             .await;
     }
-    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
+    let mut stream =
+        connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
     let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
     match carry(env, source, Sink::Stream(&mut stream), oversight).await {
         Ok(()) => tokio::select! {
@@ -251,7 +253,8 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
         let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
         return carry(env, source, Sink::Here(to), oversight).await;
     }
-    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
+    let mut stream =
+        connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
     let first = hear(&mut stream).await??;
     carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight).await
 }

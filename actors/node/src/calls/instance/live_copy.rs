@@ -46,7 +46,7 @@ impl Passage for Tunnel<'_> {
         let Self(env, instance, to) = *self;
         let coming = Coming { instance, epoch: to.epoch };
         let open =
-            async move { Tunnels::of(env).open::<GuestDisk>((to.node, &to.address), coming).await };
+            async move { Tunnels::of(env).open::<GuestDisk>(to.node, &to.address, coming).await };
         let failed = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(failed)).boxed()
     }

@@ -23,7 +23,8 @@ use gantry_storage::{CHECKSUM_BLOCK_BYTES, StorageError, block_checksums};
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 
-use crate::calls::disk::transfer::{Failure, connect, on_thread};
+use crate::bulk::connect;
+use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
 use crate::transfer::incoming::Coming;
@@ -106,7 +107,8 @@ async fn fetch_checksums(
 ) -> Result<Vec<u32>, Failure> {
     let n_blocks = (request.bytes.end - request.bytes.start).div_ceil(CHECKSUM_BLOCK_BYTES);
     let expected = n_blocks as usize * size_of::<u32>();
-    let mut stream = connect::<ChecksumRequest>(env, (from.node, &from.address), &request).await?;
+    let mut stream =
+        connect::<ChecksumRequest>(env.link.get(), from.node, &from.address, &request).await?;
     let mut answer = Vec::new();
     while answer.len() <= expected
         && let Some(bytes) = stream.reader.read().await?

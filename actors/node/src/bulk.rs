@@ -1,0 +1,28 @@
+//! Opens bulk streams to other nodes of the cluster.
+
+use std::sync::Weak;
+
+use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
+use gantry_model::ids::NodeUuid;
+use gantry_runtime::BulkKind;
+
+/// Opens a stream to a node whose daemon listens at `address`, which is `host:port`.
+///
+/// # Errors
+/// [`BulkError::Unreachable`] also if this node has no link or the address cannot be resolved.
+pub(crate) async fn connect<Kind: BulkKind>(
+    link: Option<&Weak<dyn Link>>,
+    node: NodeUuid,
+    address: &str,
+    header: &Kind::Header,
+) -> Result<BulkStream, BulkError> {
+    let unreachable = |reason: String| BulkError::Unreachable { node: node.to_string(), reason };
+    let link = link.and_then(Weak::upgrade);
+    let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
+    // A node that does not hold the log knows only the master.
+    let found = tokio::net::lookup_host(address).await;
+    let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
+    link.know(node.into(), addrs.collect());
+    let header = gantry_wire::encode(header).map_err(|error| unreachable(error.to_string()))?;
+    link.open_bulk(node.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
+}
