@@ -17,15 +17,17 @@ use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
-    ChecksumRequest, DiskPart, DumpFile, ImageCopy, receive_disk, send_checksums, send_part,
-    serve_dump, serve_image,
+    ChecksumRequest, DiskPart, ImageCopy, receive_disk, send_checksums, send_part, serve_dump,
+    serve_image,
 };
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
 use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
-use crate::transfer::incoming::{Coming, GuestMemory, receive};
+use crate::tables::arrivals::Coming;
+use crate::tables::grants::DumpFile;
+use crate::transfer::incoming::{GuestMemory, receive};
 
 /// How long the node may take to find its guests. A thousand of them are asked in some seconds.
 /// Lower fails the start of a busy node after a reboot; higher hides a hypervisor that hangs.
@@ -191,11 +193,15 @@ impl NodeSide {
     fn serve_checksums(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<ChecksumRequest>(
-            move |peer, request| admit(&check, |env| env.arrivals.device(peer, request)),
+            move |peer, request| {
+                admit(&check, |env| env.arrivals.device(peer, &request.coming, request.disk))
+            },
             move |peer, request, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
-                let Ok(device) = env.arrivals.device(peer, &request) else { return };
+                let Ok(device) = env.arrivals.device(peer, &request.coming, request.disk) else {
+                    return;
+                };
                 let send = send_checksums(env, device, request, stream);
                 // The other node sees its stream end, and its job fails.
                 let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
@@ -231,7 +237,7 @@ impl NodeSide {
     fn serve_abroad(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<crate::calls::Wanted>(
-            move |_, wanted| admit(&check, |env| env.abroad.check(wanted)),
+            move |_, wanted| admit(&check, |env| env.abroad.check(&wanted.secret)),
             move |_, wanted, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
@@ -259,11 +265,11 @@ impl NodeSide {
     fn offer_disks(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<DiskPart>(
-            move |peer, part| admit(&check, |env| env.offers.device(peer, part)),
+            move |peer, part| admit(&check, |env| env.offers.device(peer, part.disk)),
             move |peer, part, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
-                let Ok(device) = env.offers.device(peer, &part) else { return };
+                let Ok(device) = env.offers.device(peer, part.disk) else { return };
                 let send = send_part(env, device, part, stream);
                 // The other node sees its stream end, and its job asks again.
                 let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));

@@ -28,9 +28,17 @@ use crate::journal::{Journal, JournalError};
 use crate::machine::Machine;
 use crate::master_ip::MasterAddress;
 use crate::scripts::Scripts;
-use crate::stops::Stops;
-use crate::transfer::incoming::Arrivals;
-use crate::transfer::outgoing::Departures;
+use crate::tables::arrivals::Arrivals;
+use crate::tables::backups::BackupWorks;
+use crate::tables::cross_cluster::OffersAbroad;
+use crate::tables::departures::Departures;
+use crate::tables::downloads::Downloads;
+use crate::tables::grants::Grants;
+use crate::tables::loans::Loans;
+use crate::tables::metadata::Services;
+use crate::tables::offers::Offers;
+use crate::tables::replicas::ReplicaReports;
+use crate::tables::stops::Stops;
 
 /// How long a node call waits for a place on the disk pool. A flush takes milliseconds and several
 /// share one, so this is passed only by a disk that hangs. Lower fails jobs when a disk hiccups;
@@ -64,7 +72,7 @@ pub(crate) struct NodeEnv {
     /// Sockets at which delays wait.
     pub(crate) delays: DelaySockets,
     pub(crate) remarks: crate::call_output::Remarks,
-    pub(crate) replicas: crate::storage::replicas::ReplicaReports,
+    pub(crate) replicas: ReplicaReports,
     /// Held while a checkup looks at the storage.
     pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a `RunOnce` is looked at or started.
@@ -78,19 +86,19 @@ pub(crate) struct NodeEnv {
     /// Guests that are sent to other nodes.
     pub(crate) departures: Departures,
     /// Disks that other nodes may read.
-    pub(crate) offers: crate::calls::Offers,
+    pub(crate) offers: Offers,
     /// Exports whose dumps other nodes may read or write.
-    pub(crate) grants: crate::calls::Grants,
+    pub(crate) grants: Grants,
     /// Work on repositories between two of its calls.
-    pub(crate) backups: crate::calls::BackupWorks,
+    pub(crate) backups: BackupWorks,
     /// Instances that other clusters may read.
-    pub(crate) abroad: crate::calls::OffersAbroad,
+    pub(crate) abroad: OffersAbroad,
     /// The backups from which guests run.
-    pub(crate) loans: crate::calls::Loans,
+    pub(crate) loans: Loans,
     /// Guests that have the metadata service.
-    pub(crate) metadata: crate::metadata::Services,
+    pub(crate) metadata: Services,
     /// Images that are being downloaded.
-    pub(crate) downloads: crate::calls::Downloads,
+    pub(crate) downloads: Downloads,
     /// For what goes to other nodes beside the messages. Weak, because it holds this.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
@@ -133,13 +141,13 @@ impl NodeEnv {
             stops: Stops::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),
-            offers: crate::calls::Offers::default(),
-            grants: crate::calls::Grants::default(),
-            backups: crate::calls::BackupWorks::default(),
-            downloads: crate::calls::Downloads::default(),
-            abroad: crate::calls::OffersAbroad::default(),
-            loans: crate::calls::Loans::default(),
-            metadata: crate::metadata::Services::default(),
+            offers: Offers::default(),
+            grants: Grants::default(),
+            backups: BackupWorks::default(),
+            downloads: Downloads::default(),
+            abroad: OffersAbroad::default(),
+            loans: Loans::default(),
+            metadata: Services::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),

@@ -28,8 +28,8 @@ mod master_ip;
 mod metadata;
 mod scripts;
 mod shell;
-mod stops;
 mod storage;
+mod tables;
 mod transfer;
 mod usage;
 

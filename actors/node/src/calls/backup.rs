@@ -4,8 +4,6 @@ pub(crate) mod checkpoints;
 pub(crate) mod live_restore;
 pub(crate) mod sources;
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -14,7 +12,6 @@ use gantry_backup::{Archive, BackupError, Progress, Prune, Restore, Verify, Work
 use gantry_hv::Left;
 use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
-use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::calls::{
     Answered, BackupAction, BackupSource, CallOutcome, LiveStage, NodeBackup, Recovery,
 };
@@ -30,27 +27,9 @@ use super::disk::{again, refuse_in_use};
 use super::exports::dump::{Canceled, DUMP_TIME, failed};
 use crate::env::NodeEnv;
 
-/// By [`place`], with the id of the work.
-type Resting = BTreeMap<Uuid, (Uuid, Box<dyn Work>)>;
-
 /// An instance has one work at most, so that new work replaces what a lost job has left.
 fn place(call: &NodeBackup) -> Uuid {
     call.instance().map_or(call.work, |instance| instance.0)
-}
-
-/// They end with the daemon.
-#[derive(Default)]
-pub(crate) struct BackupWorks(Mutex<Resting>);
-
-impl BackupWorks {
-    /// Closes the disks that a lost job has left open.
-    pub(crate) fn forget(&self, instance: InstanceUuid) {
-        let _lost = self.all().remove(&instance.0);
-    }
-
-    fn all(&self) -> MutexGuard<'_, Resting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 pub(super) async fn on_thread<T: Send + 'static>(
@@ -122,7 +101,7 @@ async fn begin(
     }))
 }
 
-/// Returns how far it is, unless it has ended. What has not ended is left in [`BackupWorks`].
+/// Returns how far it is, unless it has ended. What has not ended is left in `env.backups`.
 async fn advance(
     env: &NodeEnv,
     call: &NodeBackup,

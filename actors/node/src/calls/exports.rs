@@ -1,73 +1,26 @@
-//! The node that keeps an export: its calls, and which other node may read or write its dumps.
+//! The node that keeps an export: its calls, and the dumps that other nodes open.
 
 pub(crate) mod capture;
 pub(crate) mod cross_cluster;
 pub(crate) mod dump;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::names::InstanceName;
+use gantry_model::ids::NodeUuid;
 use gantry_model::rpc::calls::{CallOutcome, NodeExport, Recovery};
 use gantry_model::rpc::facts::Fact;
-use gantry_runtime::BulkKind;
-use gantry_wire::{Access, ErrorChain};
-use serde::{Deserialize, Serialize};
+use gantry_wire::ErrorChain;
 
 use super::CallHandler;
 use super::disk::again;
 use super::disk::transfer::{Failure, on_thread};
 use crate::env::{NodeEnv, pool_fault};
 use crate::storage::exports::Exports;
-
-/// Which dump a stream carries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DumpFile {
-    pub(super) instance: InstanceUuid,
-    pub(super) file: String,
-    pub(super) is_written: bool,
-    pub(super) compression: u8,
-}
-
-impl BulkKind for DumpFile {
-    const KIND: &'static str = "dump";
-    const ACCESS: Access = Access::Peer;
-    type Header = Self;
-}
-
-#[derive(Clone)]
-pub(crate) enum Grant {
-    Write(InstanceName),
-    Read { path: String, stamp: u64 },
-}
-
-/// A peer has no [`Grant`] for the dump that it wants to read or write.
-#[derive(Debug, thiserror::Error)]
-#[error("the node of the export does not expect this dump; its daemon may have restarted")]
-pub(crate) struct NotGranted;
-
-/// They end with the daemon; the job then fails.
-#[derive(Default)]
-pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
-
-impl Grants {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, (NodeUuid, Grant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, NotGranted> {
-        let found = self.all().get(&dump.instance).cloned().filter(|(node, grant)| {
-            *node == peer && matches!(grant, Grant::Write(_)) == dump.is_written
-        });
-        found.map(|(_, grant)| grant).ok_or(NotGranted)
-    }
-}
+use crate::tables::grants::{DumpFile, Grant};
 
 pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Result<File, Failure> {
     let (grant, file) = (env.grants.check(peer, dump)?, dump.file.clone());

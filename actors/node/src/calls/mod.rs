@@ -16,21 +16,17 @@ mod node;
 mod os_script;
 mod queue;
 
-pub(crate) use backup::live_restore::Loans;
-pub(crate) use backup::{BackupWorks, look as look_at_repository};
+pub(crate) use backup::look as look_at_repository;
 pub(crate) use disk::grow::room as disk_room;
 pub(crate) use disk::mirror::state as mirror_state;
 pub(crate) use disk::storage::{providers, units as storage_units, volumes};
-pub(crate) use disk::transfer::{DiskPart, Offers, send_part};
-pub(crate) use exports::cross_cluster::{
-    OffersAbroad, Wanted, look as look_abroad, serve as serve_abroad,
-};
+pub(crate) use disk::transfer::{DiskPart, send_part};
+pub(crate) use exports::cross_cluster::{Wanted, look as look_abroad, serve as serve_abroad};
 pub(crate) use exports::dump::serve as serve_dump;
-pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
+pub(crate) use exports::look as look_at_exports;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};
-pub(crate) use images::download::Downloads;
 pub(crate) use images::{ImageCopy, serve as serve_image};
 pub(crate) use instance::live_copy::receive_disk;
 pub(crate) use instance::live_verify::{ChecksumRequest, send_checksums};

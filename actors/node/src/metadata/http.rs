@@ -15,10 +15,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::Answers;
 use crate::env::NodeEnv;
 use crate::scripts::Scripts;
 use crate::storage::images::open_allowed;
+use crate::tables::metadata::Answers;
 
 const HEAD_BYTES_MAX: usize = 8192;
 

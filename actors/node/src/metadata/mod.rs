@@ -6,25 +6,23 @@
 mod dhcp;
 mod http;
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::Command;
 use gantry_model::config::GuestSpec;
-use gantry_model::config::metadata::{Metadata, SERVICE_ADDRESS};
-use gantry_model::params::{HypervisorKind, PrivateParams, SecretParams};
+use gantry_model::config::metadata::SERVICE_ADDRESS;
+use gantry_model::params::HypervisorKind;
 use gantry_wire::ErrorChain;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
 
 use crate::env::NodeEnv;
+use crate::tables::metadata::Answers;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -33,49 +31,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// How long a service outlasts its tap.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
-
-/// What one guest is told.
-pub(crate) struct Answers {
-    metadata: Metadata,
-    secret: PrivateParams,
-    /// The OS definition for a helper guest.
-    package: Option<PathBuf>,
-    was_asked: AtomicBool,
-}
-
-impl Answers {
-    fn of(spec: &GuestSpec) -> Self {
-        let metadata = spec.metadata.as_deref().cloned().unwrap_or_default();
-        let (secret, package, was_asked) = Default::default();
-        Self { metadata, secret, package, was_asked }
-    }
-
-    pub(crate) fn for_helper(spec: &GuestSpec, secret: &SecretParams, package: PathBuf) -> Self {
-        let secret = match secret {
-            SecretParams::Given(values) => values.clone(),
-            SecretParams::Sealed { .. } => PrivateParams::default(),
-        };
-        Self { secret, package: Some(package), ..Self::of(spec) }
-    }
-
-    pub(crate) fn was_asked(&self) -> bool {
-        self.was_asked.load(Ordering::Relaxed)
-    }
-}
-
-/// By the index of their tap, which Linux does not reuse.
-#[derive(Default)]
-pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
-
-impl Services {
-    /// False if that tap is served already.
-    fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, answers| answers.strong_count() > 0);
-        let own = Arc::downgrade(answers);
-        all.entry(index).or_insert_with(|| own.clone()).ptr_eq(&own)
-    }
-}
 
 fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;

@@ -6,14 +6,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_model::config::replicas::{DataState, ReplicaStatus};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{DiskUuid, InstanceUuid, Revision};
+use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas, cluster_path};
 use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
-use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
+use crate::tables::replicas::LastReport;
 
 /// How often running replicas are inspected. A fenced guest pauses this much longer when its link
 /// fails, and any other guest writes alone for this long before the log knows.
@@ -31,26 +32,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often a report is repeated at once because the log or the fencing policy has changed.
 const ATTEMPTS_MAX: u32 = 5;
-
-/// The node's exchange with the master about its replicas.
-#[derive(Default)]
-pub(crate) struct ReplicaReports {
-    /// Held from an observation to its answer.
-    last: Mutex<LastReport>,
-    /// Told when a call may have started a replica.
-    pub(crate) changed: Notify,
-}
-
-#[derive(Default)]
-struct LastReport {
-    revision: Revision,
-    /// `None` until a master has answered.
-    wants_fencing: Option<bool>,
-    /// What the node saw last.
-    seen: Vec<ReplicaStatus>,
-    /// When the master took that, if it need not hear it again.
-    acknowledged: Option<Instant>,
-}
 
 /// Why the node reports.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -6,33 +6,20 @@
 //! With post-copy the stream carries both directions, and the old node may open further ones.
 //! Deliberately absent: whether the guest may execute here. That is for the master to say.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use gantry_hv::{Endpoint, HvError, Passage};
-use gantry_link::{BulkError, BulkStream, Peer};
-use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
-use gantry_model::params::HypervisorKind;
+use gantry_link::{BulkError, BulkStream};
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
-use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 
-use crate::calls::ChecksumRequest;
 use crate::env::NodeEnv;
+use crate::tables::arrivals::{Arrival, Coming};
 use crate::transfer::tunnel::{Tunnels, post_copy, tunnel};
 
 /// The memory of a guest on its way to another node.
 pub(crate) struct GuestMemory;
-
-/// Which guest comes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Coming {
-    pub(crate) instance: InstanceUuid,
-    /// Under which it was accepted.
-    pub(crate) epoch: RunEpoch,
-}
 
 impl BulkKind for GuestMemory {
     const KIND: &'static str = "guest-memory";
@@ -57,93 +44,6 @@ impl BulkKind for GuestDisk {
     const KIND: &'static str = "guest-disk";
     const ACCESS: Access = Access::Peer;
     type Header = Coming;
-}
-
-/// A guest that is awaited.
-#[derive(Clone, Debug)]
-pub(crate) struct Arrival {
-    pub(crate) epoch: RunEpoch,
-    /// The node that sends it.
-    pub(crate) from: NodeUuid,
-    pub(crate) hypervisor: HypervisorKind,
-    /// `None` if the guest executes already, and only lacks memory.
-    pub(crate) endpoint: Option<Endpoint>,
-    /// If its disks come too.
-    pub(crate) disks: Option<IncomingDisks>,
-}
-
-/// The copies of the disks of a guest that is awaited.
-#[derive(Clone, Debug)]
-pub(crate) struct IncomingDisks {
-    /// Where they are written.
-    pub(crate) endpoint: Endpoint,
-    /// Where they are read back.
-    pub(crate) devices: BTreeMap<DiskUuid, PathBuf>,
-}
-
-/// What a peer wants to send or read, although this node does not expect it.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NotExpected {
-    #[error("instance {0} is not expected from that node")]
-    Instance(InstanceUuid),
-    #[error("instance {0} is expected without disks")]
-    AnyDisk(InstanceUuid),
-    #[error("disk {0} is not expected from that node")]
-    Disk(DiskUuid),
-}
-
-/// At most one per guest.
-#[derive(Default)]
-pub(crate) struct Arrivals(Mutex<BTreeMap<InstanceUuid, Arrival>>);
-
-impl Arrivals {
-    pub(crate) fn expect(&self, instance: InstanceUuid, arrival: Arrival) {
-        self.with(|awaited| awaited.insert(instance, arrival));
-    }
-
-    /// The guest is gone, or nobody is to send it any more.
-    pub(crate) fn forget(&self, instance: InstanceUuid) {
-        self.with(|awaited| awaited.remove(&instance));
-    }
-
-    /// Whether this peer may send this guest.
-    pub(crate) fn check(&self, from: &Peer, coming: &Coming) -> Result<(), NotExpected> {
-        self.with(|awaited| match awaited.get(&coming.instance) {
-            Some(arrival) if arrival.epoch == coming.epoch && from.node == arrival.from.into() => {
-                Ok(())
-            }
-            _ => Err(NotExpected::Instance(coming.instance)),
-        })
-    }
-
-    /// The disks of this guest, if this peer may write them.
-    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<IncomingDisks, NotExpected> {
-        self.check(from, coming)?;
-        let found = self.with(|awaited| awaited.get(&coming.instance)?.disks.clone());
-        found.ok_or(NotExpected::AnyDisk(coming.instance))
-    }
-
-    /// The device whose checksums this peer may ask for.
-    pub(crate) fn device(
-        &self,
-        from: &Peer,
-        request: &ChecksumRequest,
-    ) -> Result<PathBuf, NotExpected> {
-        let device = self.disks(from, &request.coming)?.devices.remove(&request.disk);
-        device.ok_or(NotExpected::Disk(request.disk))
-    }
-
-    /// An endpoint takes only one stream.
-    fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
-        self.with(|awaited| match awaited.get(&instance)? {
-            again @ Arrival { endpoint: None, .. } => Some(again.clone()),
-            _ => awaited.remove(&instance),
-        })
-    }
-
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Arrival>) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
 }
 
 /// Why what came did not reach the hypervisor.
@@ -211,44 +111,4 @@ async fn last_words(env: &NodeEnv, arrival: &Arrival, coming: Coming) -> Option<
     let moves = hypervisor.capabilities().live_migration?;
     let error = moves.resume(coming.instance, coming.epoch).await.err()?;
     Some(ErrorChain(&error).to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use gantry_link::{Features, ShownCertificate};
-    use gantry_wire::{BootId, Role};
-    use uuid::Uuid;
-
-    use super::*;
-
-    fn peer(node: NodeUuid) -> Peer {
-        Peer {
-            node: node.into(),
-            role: Role::Node,
-            boot: BootId(Uuid::nil()),
-            addr: ([127, 0, 0, 1], 1811).into(),
-            version: 1,
-            features: Features::default(),
-            certificate: ShownCertificate::NONE,
-            local_user: None,
-        }
-    }
-
-    #[test]
-    fn a_guest_comes_only_from_the_node_and_in_the_epoch_that_were_named() {
-        let [from, other] = [1, 2].map(|n| NodeUuid(Uuid::from_u128(n)));
-        let (instance, epoch) = (InstanceUuid(Uuid::from_u128(3)), RunEpoch(2));
-        let (hypervisor, endpoint) = (HypervisorKind::Fake, Some(Endpoint::SharedWorld));
-        let arrivals = Arrivals::default();
-        let coming = Coming { instance, epoch };
-        arrivals.check(&peer(from), &coming).expect_err("it is not awaited yet");
-        arrivals.expect(instance, Arrival { epoch, from, hypervisor, endpoint, disks: None });
-        arrivals.check(&peer(from), &coming).expect("it is awaited");
-        arrivals.disks(&peer(from), &coming).expect_err("its disks are not");
-        arrivals.check(&peer(other), &coming).expect_err("from another node");
-        let older = Coming { epoch: RunEpoch(1), ..coming };
-        arrivals.check(&peer(from), &older).expect_err("an older start");
-        arrivals.forget(instance);
-        arrivals.check(&peer(from), &coming).expect_err("it is not awaited any more");
-    }
 }

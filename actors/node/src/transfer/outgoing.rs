@@ -1,29 +1,31 @@
 //! Guests that are being sent to other nodes.
 //!
 //! A migration may take hours, and its call returns now and then to say how far it is. Between two
-//! calls the work waits here. If it is dropped, the connection to the other node ends, and with it
-//! the migration: the guest stays. Only the connection of post-copy outlasts it, because the guest
-//! needs that between the calls too. Deliberately absent: what happens on the other node.
+//! calls the work waits in [`crate::tables::departures`]. If it is dropped, the connection to the
+//! other node ends, and with it the migration: the guest stays. Only the connection of post-copy
+//! outlasts it, because the guest needs that between the calls too. Deliberately absent: what
+//! happens on the other node.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
+use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress};
 use gantry_link::{BulkError, BulkStream};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use gantry_wire::ErrorChain;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use crate::bulk::connect;
+use crate::env::NodeEnv;
 use crate::faults::{cannot_move, guest_fault};
-use crate::transfer::incoming::{Coming, GuestMemory, GuestPages};
+use crate::tables::arrivals::Coming;
+use crate::tables::departures::Work;
+use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 
 /// Bytes taken from a hypervisor at once. Lower costs a system call more often; higher is memory
@@ -37,97 +39,22 @@ const REASON_TIME_MAX: Duration = Duration::from_secs(2);
 /// Most that is read of that reason.
 const REASON_BYTES_MAX: usize = 4096;
 
-type Work = BoxFuture<'static, Result<(), Fault>>;
-
-/// A guest that is being sent.
-struct Leaving {
-    /// Which calls wait for it.
-    call: (RunEpoch, MigrationStage),
-    urge: Urge,
-    progress: watch::Receiver<Progress>,
-    /// Nothing while a call waits for it.
-    work: Option<Work>,
-}
-
-/// At most one per guest.
-#[derive(Default)]
-pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
-
-impl Departures {
-    /// Sends a guest, or continues with that. Nothing if it is still under way when it is time to
-    /// report, or to switch to post-copy.
-    pub(crate) async fn send(
-        &self,
-        call: &InstanceMigrate,
-        hypervisor: Arc<dyn Hypervisor>,
-        tunnels: Tunnels,
-    ) -> Result<Option<Progress>, Fault> {
-        let instance = call.instance;
-        let parked = self.with(|all| {
-            let leaving =
-                all.get_mut(&instance).filter(|it| it.call == (call.epoch, call.stage))?;
-            Some((leaving.work.take()?, leaving.progress.clone()))
-        });
-        let (mut work, mut progress) =
-            parked.unwrap_or_else(|| self.begin(call, hypervisor, tunnels));
-        tokio::select! {
-            biased;
-            sent = &mut work => {
-                self.end(instance);
-                return sent.map(|()| None);
-            }
-            Ok(()) = progress.wait_for(|it| it.is_behind).map(|it| it.map(drop)) => {}
-            () = tokio::time::sleep(call.report_after.into()) => {}
-        }
-        let park = |leaving: &mut Leaving| leaving.work = Some(work);
-        let parked = self.with(|all| all.get_mut(&instance).map(park));
-        parked
-            .map(|()| Some(*progress.borrow()))
-            .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
-    }
-
-    fn begin(
-        &self,
-        call: &InstanceMigrate,
-        hypervisor: Arc<dyn Hypervisor>,
-        tunnels: Tunnels,
-    ) -> (Work, watch::Receiver<Progress>) {
-        let (urge, progress) = (Urge::default(), watch::Sender::new(Progress::default()));
-        let (key, told) = ((call.epoch, call.stage), progress.subscribe());
-        let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
-        let departure = Departure {
-            instance: call.instance,
-            epoch: call.epoch,
-            live: call.live,
-            with_disks: call.with_disks,
-            limits: call.limits,
-            patience: leaving.urge.patience(),
-            progress,
-        };
-        self.with(|all| all.insert(call.instance, leaving));
+/// Sends a guest, or continues with that. Returns its progress if it is still under way.
+pub(crate) async fn send(
+    env: &NodeEnv,
+    call: &InstanceMigrate,
+    hypervisor: Arc<dyn Hypervisor>,
+) -> Result<Option<Progress>, Fault> {
+    let tunnels = Tunnels::of(env);
+    let start = move |departure: Departure| -> Work {
         let (opened, way) = oneshot::channel();
         let passage = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
-        let work = match call.stage {
+        match call.stage {
             MigrationStage::Send => depart(hypervisor, departure, passage, way).boxed(),
             _ => finish(hypervisor, departure, passage).boxed(),
-        };
-        (work, told)
-    }
-
-    /// The guest is to stay. False if it is not being sent.
-    pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
-        self.with(|all| all.get(&instance).map(|leaving| leaving.urge.give_up()).is_some())
-    }
-
-    /// Nobody waits for it any more.
-    pub(crate) fn end(&self, instance: InstanceUuid) {
-        let ended = self.with(|all| all.remove(&instance));
-        drop(ended);
-    }
-
-    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Leaving>) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
+        }
+    };
+    env.departures.advance(call, start).await
 }
 
 /// The way to the node that has accepted a guest: a socket for the hypervisor, and a bulk stream.

@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use crate::actors::NodeActor;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
-use crate::transfer::incoming::Coming;
+use crate::tables::arrivals::Coming;
 
 /// Bytes taken from a hypervisor at once. Lower costs more system calls.
 const PIECE_BYTES: usize = 128 * 1024;

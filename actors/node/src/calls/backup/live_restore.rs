@@ -1,14 +1,11 @@
 //! A restore during which the guest runs. The daemon lends it the backup, and restores the disks
 //! below its overlays in the usual way.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gantry_backup::{Archive, Lender};
 use gantry_hv::{Left, Progress};
 use gantry_model::config::backups::Repository;
-use gantry_model::ids::InstanceUuid;
 use gantry_model::progress::{self, Activity};
 use gantry_model::rpc::calls::LiveRestore;
 use tokio::time::Instant;
@@ -22,20 +19,6 @@ use crate::env::NodeEnv;
 
 /// How often the hypervisor is asked how far a merge is.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-
-/// They end with the daemon. The guest then waits until the job repeats its step.
-#[derive(Default)]
-pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<Lender>>>);
-
-impl Loans {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<Lender>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn end(&self, instance: InstanceUuid) {
-        self.all().remove(&instance);
-    }
-}
 
 /// Serves the backup, unless that is done already. Fails if the guest is gone.
 pub(crate) async fn lend(

@@ -3,19 +3,18 @@
 //! The node that gets the copy asks for it, so every write is a fenced step of a job. The other
 //! node sends only a disk that the master has told it to offer, and only to the node that it named.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_link::{BulkStream, Peer};
+use gantry_link::BulkStream;
 use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::ids::DiskUuid;
 use gantry_model::progress::{Activity, Progress};
 use gantry_model::rpc::calls::{Answered, CallOutcome, DiskFetch, DiskOffer, Recovery};
 use gantry_runtime::BulkKind;
@@ -38,7 +37,7 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 /// Which bytes of which disk are wanted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskPart {
-    disk: DiskUuid,
+    pub(crate) disk: DiskUuid,
     bytes: Range<u64>,
     compression: u8,
 }
@@ -47,33 +46,6 @@ impl BulkKind for DiskPart {
     const KIND: &'static str = "disk-part";
     const ACCESS: Access = Access::Peer;
     type Header = Self;
-}
-
-/// A peer asks for a disk that it may not read.
-#[derive(Debug, thiserror::Error)]
-#[error("disk {disk} is not offered to that node")]
-pub(crate) struct NotOffered {
-    disk: DiskUuid,
-}
-
-/// For each disk that is offered: to whom, and its device.
-#[derive(Default)]
-pub(crate) struct Offers(Mutex<BTreeMap<DiskUuid, (NodeUuid, PathBuf)>>);
-
-impl Offers {
-    /// The device that this peer may read.
-    pub(crate) fn device(&self, peer: &Peer, part: &DiskPart) -> Result<PathBuf, NotOffered> {
-        match self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&part.disk) {
-            Some((to, device)) if peer.node == (*to).into() => Ok(device.clone()),
-            _ => Err(NotOffered { disk: part.disk }),
-        }
-    }
-
-    fn set(&self, disk: DiskUuid, offer: Option<(NodeUuid, PathBuf)>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.remove(&disk);
-        all.extend(offer.map(|offer| (disk, offer)));
-    }
 }
 
 pub(crate) async fn device_of(

@@ -3,19 +3,14 @@
 //! The node of the new cluster connects without a certificate, as a machine does that joins. It
 //! trusts the authority that the handshake names, and proves itself with the secret of the offer.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use gantry_link::identity::{Fingerprint, JoinToken};
 use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{BulkOpen, BulkStream, Link};
 use gantry_model::config::Volume;
-use gantry_model::config::exports::{
-    CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE, SECRET,
-};
-use gantry_model::ids::InstanceUuid;
+use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE};
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::units::MiB;
@@ -33,7 +28,7 @@ use crate::env::NodeEnv;
 /// What a stream carries.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Wanted {
-    secret: String,
+    pub(crate) secret: String,
     /// The name of a dump; `None` is the text of `config.ini`.
     file: Option<String>,
     compression: u8,
@@ -43,49 +38,6 @@ impl BulkKind for Wanted {
     const KIND: &'static str = "abroad";
     const ACCESS: Access = Access::Join;
     type Header = Self;
-}
-
-pub(crate) struct Offer {
-    secret_hash: [u8; 32],
-    config: ExportConfig,
-    disks: Vec<Volume>,
-}
-
-/// The secret of a request matches no offer.
-#[derive(Debug, thiserror::Error)]
-#[error("no instance is offered with this secret; its daemon may have restarted")]
-pub(crate) struct UnknownSecret;
-
-/// They end with the daemon; the move then fails.
-#[derive(Default)]
-pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
-
-impl OffersAbroad {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn add(
-        &self,
-        instance: InstanceUuid,
-        secret: &PrivateParams,
-        (config, disks): (ExportConfig, Vec<Volume>),
-    ) {
-        let offer = secret.reveal(SECRET).map(|secret| {
-            Arc::new(Offer { secret_hash: Fingerprint::of(secret.as_bytes()).0, config, disks })
-        });
-        self.all().extend(offer.map(|offer| (instance, offer)));
-    }
-
-    pub(crate) fn withdraw(&self, instance: InstanceUuid) {
-        self.all().remove(&instance);
-    }
-
-    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Arc<Offer>, UnknownSecret> {
-        let fits =
-            |it: &&Arc<Offer>| JoinToken::secret_matches(wanted.secret.as_bytes(), &it.secret_hash);
-        self.all().values().find(fits).cloned().ok_or(UnknownSecret)
-    }
 }
 
 /// With its length: a storage may have rounded the disk up, and the guest has used all of it.
@@ -105,7 +57,7 @@ enum Content {
 }
 
 async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
-    let offer = env.abroad.check(wanted)?;
+    let offer = env.abroad.check(&wanted.secret)?;
     if let Some(file) = &wanted.file {
         let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
         return Ok(Content::Disk(open(env, disk.ok_or("there is no such disk")?).await?.0));

@@ -26,7 +26,7 @@ use gantry_model::units::MiB;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
-use super::{DumpFile, open};
+use super::open;
 use crate::bulk::connect;
 use crate::call_output::Reporter;
 use crate::calls::disk::transfer::{Failure, device_of, next_batch, on_thread};
@@ -35,6 +35,7 @@ use crate::calls::instance::detach_all;
 use crate::calls::{CallHandler, os_script};
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
+use crate::tables::grants::DumpFile;
 
 /// Longer than any dump. One that stalls is given up by the call's timeout.
 pub(crate) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);

@@ -1,24 +1,22 @@
 //! Downloads a new image with curl, and verifies it before anything interprets it.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared};
-use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
+use gantry_host::{BulkWriter, Command, ImagePaths};
 use gantry_model::config::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::ids::ImageUuid;
 use gantry_model::progress::{Activity, Progress};
-use gantry_storage::{StorageError, check_checksum, listed_checksum};
-use gantry_wire::ErrorChain;
+use gantry_storage::{check_checksum, listed_checksum};
 
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
 use crate::storage::images::{ImageFiles, open_allowed};
+use crate::tables::downloads::{Download, DownloadError, explain_failure};
 
 /// Longer than any download. One that stalls is ended by curl.
 const DOWNLOAD_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -37,38 +35,6 @@ const CHECKSUMS: &str = "checksums";
 const SIGNATURE: &str = "signature";
 const HEADERS: &str = "headers";
 
-/// Why an image was not downloaded.
-#[derive(Debug, thiserror::Error)]
-enum DownloadError {
-    #[error("cannot store it")]
-    Storage(#[from] StorageError),
-    #[error("cannot store it")]
-    Io(#[from] io::Error),
-    #[error("{url}: {}", why(failure, "curl"))]
-    Curl {
-        /// Without its query, which may contain a token.
-        url: String,
-        failure: CommandError,
-    },
-}
-
-type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
-
-/// A download outlasts the call that begins it, and ends when it is dropped. After a restart of
-/// the daemon it begins again.
-#[derive(Default)]
-pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
-
-impl Downloads {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn end(&self, image: ImageUuid) {
-        self.all().remove(&image);
-    }
-}
-
 fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
     let onward = if url.starts_with("https:") { "=https" } else { "=http,https" };
     let mut command = Command::new("/usr/bin/curl")
@@ -82,17 +48,6 @@ fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
         _ => command.args(["--max-filesize".to_owned(), TEXT_BYTES_MAX.to_string()]),
     };
     command.inherit_env(&PROXY_VARIABLES).args(["--url", url])
-}
-
-/// The program's own words, without its long command line.
-fn why(error: &CommandError, package: &str) -> String {
-    match error {
-        CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {
-            stderr_tail.lines().collect::<Vec<_>>().join("; ")
-        }
-        CommandError::NotFound { .. } => format!("install the package {package} on this node"),
-        other => ErrorChain(other).to_string(),
-    }
 }
 
 /// The small files first: a mistake in their names is noticed at once.
@@ -181,7 +136,9 @@ pub(crate) async fn verify(
         let gpgv = Command::new("/usr/bin/gpgv").args(["--homedir", "/nonexistent", "--keyring"]);
         let gpgv = gpgv.args([&keyring, &signature, list.as_ref().unwrap_or(&image)]);
         let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIME)).await;
-        checked.map_err(|it| format!("the signature was not accepted: {}", why(&it, "gpgv")))?;
+        checked.map_err(|error| {
+            format!("the signature was not accepted: {}", explain_failure(&error, "gpgv"))
+        })?;
         gantry_host::stall::made();
         notes.push("The signature is correct".to_owned());
     }

@@ -26,8 +26,9 @@ use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::calls::exports::dump::{Canceled, DUMP_TIME, failed};
 use crate::calls::{CallHandler, images, os_script};
 use crate::env::NodeEnv;
-use crate::metadata::{self, Answers};
+use crate::metadata;
 use crate::storage::images::ImageFiles;
+use crate::tables::metadata::Answers;
 
 const ATTEMPTED: &str = "run the helper guest";
 

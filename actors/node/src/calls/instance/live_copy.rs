@@ -24,7 +24,8 @@ use crate::calls::exports::dump;
 use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
-use crate::transfer::incoming::{Coming, GuestDisk};
+use crate::tables::arrivals::Coming;
+use crate::transfer::incoming::GuestDisk;
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 
 /// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.

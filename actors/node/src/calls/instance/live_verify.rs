@@ -27,7 +27,7 @@ use crate::bulk::connect;
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
-use crate::transfer::incoming::Coming;
+use crate::tables::arrivals::Coming;
 
 /// The bytes that are read at once. Lower costs more round trips, higher more memory.
 const CHUNK_BYTES: u64 = 8 << 20;

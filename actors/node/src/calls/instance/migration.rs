@@ -20,8 +20,9 @@ use crate::calls::CallHandler;
 use crate::calls::disk::mirror;
 use crate::env::NodeEnv;
 use crate::faults::{cannot_move, disk_fault, guest_fault};
-use crate::transfer::incoming::{Arrival, IncomingDisks};
-use crate::transfer::tunnel::{Tunnels, post_copy};
+use crate::tables::arrivals::{Arrival, IncomingDisks};
+use crate::transfer::outgoing;
+use crate::transfer::tunnel::post_copy;
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
     let attempted = "check the outcome of a migration";
@@ -117,7 +118,7 @@ impl CallHandler for InstanceMigrate {
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
-            let under_way = env.departures.send(self, hypervisor, Tunnels::of(env)).await?;
+            let under_way = outgoing::send(env, self, hypervisor).await?;
             Ok(match under_way {
                 None => CallOutcome::default(),
                 Some(sent) => Self::outcome(Sending { is_behind: sent.is_behind })

@@ -1,0 +1,53 @@
+//! Instances that another cluster may read if it knows their secret.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gantry_link::identity::{Fingerprint, JoinToken};
+use gantry_model::config::Volume;
+use gantry_model::config::exports::{ExportConfig, SECRET};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::params::PrivateParams;
+
+pub(crate) struct Offer {
+    secret_hash: [u8; 32],
+    pub(crate) config: ExportConfig,
+    pub(crate) disks: Vec<Volume>,
+}
+
+/// The secret of a request matches no offer.
+#[derive(Debug, thiserror::Error)]
+#[error("no instance is offered with this secret; its daemon may have restarted")]
+pub(crate) struct UnknownSecret;
+
+/// They end with the daemon; the move then fails.
+#[derive(Default)]
+pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
+
+impl OffersAbroad {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn add(
+        &self,
+        instance: InstanceUuid,
+        secret: &PrivateParams,
+        (config, disks): (ExportConfig, Vec<Volume>),
+    ) {
+        let offer = secret.reveal(SECRET).map(|secret| {
+            Arc::new(Offer { secret_hash: Fingerprint::of(secret.as_bytes()).0, config, disks })
+        });
+        self.all().extend(offer.map(|offer| (instance, offer)));
+    }
+
+    pub(crate) fn withdraw(&self, instance: InstanceUuid) {
+        self.all().remove(&instance);
+    }
+
+    pub(crate) fn check(&self, secret: &str) -> Result<Arc<Offer>, UnknownSecret> {
+        let fits =
+            |offer: &&Arc<Offer>| JoinToken::secret_matches(secret.as_bytes(), &offer.secret_hash);
+        self.all().values().find(fits).cloned().ok_or(UnknownSecret)
+    }
+}

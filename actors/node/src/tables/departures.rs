@@ -1,0 +1,97 @@
+//! Migrations to other nodes, whose work waits here between two of their calls.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{Departure, Progress, Urge};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
+use tokio::sync::watch;
+
+/// Sends a guest to its new node.
+pub(crate) type Work = BoxFuture<'static, Result<(), Fault>>;
+
+/// A guest that is being sent.
+struct Leaving {
+    /// Which calls wait for it.
+    call: (RunEpoch, MigrationStage),
+    urge: Urge,
+    progress: watch::Receiver<Progress>,
+    /// Nothing while a call waits for it.
+    work: Option<Work>,
+}
+
+/// At most one per guest.
+#[derive(Default)]
+pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
+
+impl Departures {
+    /// Continues the work that waits here, or else that of `start`. Returns its progress if it is
+    /// still under way when it is time to report, or to switch to post-copy.
+    pub(crate) async fn advance(
+        &self,
+        call: &InstanceMigrate,
+        start: impl FnOnce(Departure) -> Work,
+    ) -> Result<Option<Progress>, Fault> {
+        let instance = call.instance;
+        let parked = self.with(|all| {
+            let leaving =
+                all.get_mut(&instance).filter(|it| it.call == (call.epoch, call.stage))?;
+            Some((leaving.work.take()?, leaving.progress.clone()))
+        });
+        let (mut work, mut progress) = parked.unwrap_or_else(|| self.begin(call, start));
+        tokio::select! {
+            biased;
+            sent = &mut work => {
+                self.end(instance);
+                return sent.map(|()| None);
+            }
+            Ok(()) = progress.wait_for(|it| it.is_behind).map(|it| it.map(drop)) => {}
+            () = tokio::time::sleep(call.report_after.into()) => {}
+        }
+        let park = |leaving: &mut Leaving| leaving.work = Some(work);
+        let parked = self.with(|all| all.get_mut(&instance).map(park));
+        parked
+            .map(|()| Some(*progress.borrow()))
+            .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
+    }
+
+    fn begin(
+        &self,
+        call: &InstanceMigrate,
+        start: impl FnOnce(Departure) -> Work,
+    ) -> (Work, watch::Receiver<Progress>) {
+        let (urge, progress) = (Urge::default(), watch::Sender::new(Progress::default()));
+        let (key, told) = ((call.epoch, call.stage), progress.subscribe());
+        let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
+        let departure = Departure {
+            instance: call.instance,
+            epoch: call.epoch,
+            live: call.live,
+            with_disks: call.with_disks,
+            limits: call.limits,
+            patience: leaving.urge.patience(),
+            progress,
+        };
+        self.with(|all| all.insert(call.instance, leaving));
+        (start(departure), told)
+    }
+
+    /// The guest is to stay. False if it is not being sent.
+    pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
+        self.with(|all| all.get(&instance).map(|leaving| leaving.urge.give_up()).is_some())
+    }
+
+    /// Nobody waits for it any more.
+    pub(crate) fn end(&self, instance: InstanceUuid) {
+        let ended = self.with(|all| all.remove(&instance));
+        drop(ended);
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Leaving>) -> T) -> T {
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

@@ -1,0 +1,54 @@
+//! Images that are being downloaded.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::future::{BoxFuture, Shared};
+use gantry_host::CommandError;
+use gantry_model::ids::ImageUuid;
+use gantry_storage::StorageError;
+use gantry_wire::ErrorChain;
+
+/// Why an image was not downloaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DownloadError {
+    #[error("cannot store it")]
+    Storage(#[from] StorageError),
+    #[error("cannot store it")]
+    Io(#[from] io::Error),
+    #[error("{url}: {}", explain_failure(failure, "curl"))]
+    Curl {
+        /// Without its query, which may contain a token.
+        url: String,
+        failure: CommandError,
+    },
+}
+
+pub(crate) type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
+
+/// A download outlasts the call that begins it, and ends when it is dropped. After a restart of
+/// the daemon it begins again.
+#[derive(Default)]
+pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
+
+impl Downloads {
+    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn end(&self, image: ImageUuid) {
+        self.all().remove(&image);
+    }
+}
+
+/// The program's own words, without its long command line.
+pub(crate) fn explain_failure(error: &CommandError, package: &str) -> String {
+    match error {
+        CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {
+            stderr_tail.lines().collect::<Vec<_>>().join("; ")
+        }
+        CommandError::NotFound { .. } => format!("install the package {package} on this node"),
+        other => ErrorChain(other).to_string(),
+    }
+}

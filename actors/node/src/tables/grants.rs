@@ -1,0 +1,53 @@
+//! Which other node may read or write the dumps of an export.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::names::InstanceName;
+use gantry_runtime::BulkKind;
+use gantry_wire::Access;
+use serde::{Deserialize, Serialize};
+
+/// Which dump a stream carries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DumpFile {
+    pub(crate) instance: InstanceUuid,
+    pub(crate) file: String,
+    pub(crate) is_written: bool,
+    pub(crate) compression: u8,
+}
+
+impl BulkKind for DumpFile {
+    const KIND: &'static str = "dump";
+    const ACCESS: Access = Access::Peer;
+    type Header = Self;
+}
+
+#[derive(Clone)]
+pub(crate) enum Grant {
+    Write(InstanceName),
+    Read { path: String, stamp: u64 },
+}
+
+/// A peer has no [`Grant`] for the dump that it wants to read or write.
+#[derive(Debug, thiserror::Error)]
+#[error("the node of the export does not expect this dump; its daemon may have restarted")]
+pub(crate) struct NotGranted;
+
+/// They end with the daemon; the job then fails.
+#[derive(Default)]
+pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
+
+impl Grants {
+    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, (NodeUuid, Grant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, NotGranted> {
+        let found = self.all().get(&dump.instance).cloned().filter(|(node, grant)| {
+            *node == peer && matches!(grant, Grant::Write(_)) == dump.is_written
+        });
+        found.map(|(_, grant)| grant).ok_or(NotGranted)
+    }
+}

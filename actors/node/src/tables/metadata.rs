@@ -1,0 +1,53 @@
+//! Guests that have the metadata service, and what each is told.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use gantry_model::config::GuestSpec;
+use gantry_model::config::metadata::Metadata;
+use gantry_model::params::{PrivateParams, SecretParams};
+
+/// What one guest is told.
+pub(crate) struct Answers {
+    pub(crate) metadata: Metadata,
+    pub(crate) secret: PrivateParams,
+    /// The OS definition for a helper guest.
+    pub(crate) package: Option<PathBuf>,
+    pub(crate) was_asked: AtomicBool,
+}
+
+impl Answers {
+    pub(crate) fn of(spec: &GuestSpec) -> Self {
+        let metadata = spec.metadata.as_deref().cloned().unwrap_or_default();
+        let (secret, package, was_asked) = Default::default();
+        Self { metadata, secret, package, was_asked }
+    }
+
+    pub(crate) fn for_helper(spec: &GuestSpec, secret: &SecretParams, package: PathBuf) -> Self {
+        let secret = match secret {
+            SecretParams::Given(values) => values.clone(),
+            SecretParams::Sealed { .. } => PrivateParams::default(),
+        };
+        Self { secret, package: Some(package), ..Self::of(spec) }
+    }
+
+    pub(crate) fn was_asked(&self) -> bool {
+        self.was_asked.load(Ordering::Relaxed)
+    }
+}
+
+/// By the index of their tap, which Linux does not reuse.
+#[derive(Default)]
+pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
+
+impl Services {
+    /// False if that tap is served already.
+    pub(crate) fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, answers| answers.strong_count() > 0);
+        let own = Arc::downgrade(answers);
+        all.entry(index).or_insert_with(|| own.clone()).ptr_eq(&own)
+    }
+}

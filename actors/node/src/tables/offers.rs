@@ -1,0 +1,35 @@
+//! Disks that other nodes may read.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use gantry_link::Peer;
+use gantry_model::ids::{DiskUuid, NodeUuid};
+
+/// A peer asks for a disk that it may not read.
+#[derive(Debug, thiserror::Error)]
+#[error("disk {disk} is not offered to that node")]
+pub(crate) struct NotOffered {
+    disk: DiskUuid,
+}
+
+/// For each disk that is offered: to whom, and its device.
+#[derive(Default)]
+pub(crate) struct Offers(Mutex<BTreeMap<DiskUuid, (NodeUuid, PathBuf)>>);
+
+impl Offers {
+    /// The device that this peer may read.
+    pub(crate) fn device(&self, peer: &Peer, disk: DiskUuid) -> Result<PathBuf, NotOffered> {
+        match self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&disk) {
+            Some((to, device)) if peer.node == (*to).into() => Ok(device.clone()),
+            _ => Err(NotOffered { disk }),
+        }
+    }
+
+    pub(crate) fn set(&self, disk: DiskUuid, offer: Option<(NodeUuid, PathBuf)>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.remove(&disk);
+        all.extend(offer.map(|offer| (disk, offer)));
+    }
+}
