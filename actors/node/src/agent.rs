@@ -15,7 +15,7 @@ use gantry_runtime::{
 use gantry_wire::NotDelivered;
 use tokio::sync::watch;
 
-use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
+use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
     ChecksumRequest, DiskPart, ImageCopy, receive_disk, send_checksums, send_part, serve_dump,
     serve_image,
@@ -27,6 +27,7 @@ use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
 use crate::tables::arrivals::Coming;
 use crate::tables::grants::DumpFile;
+use crate::tasks::TaskSpawner;
 use crate::transfer::incoming::{GuestMemory, receive};
 
 /// How long the node may take to find its guests. A thousand of them are asked in some seconds.
@@ -64,6 +65,7 @@ pub enum StartError {
 pub struct NodeSide {
     system: System,
     env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
 }
 
 impl std::fmt::Debug for NodeSide {
@@ -111,29 +113,36 @@ impl NodeSide {
         crate::storage::disk_links::forget_earlier_boot(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);
+        let refs = Arc::new(ActorRefs::default());
         let actor_env = Arc::clone(&env);
-        let make = move || NodeActor::new(Arc::clone(&actor_env), readiness.clone());
+        let actor_refs = Arc::clone(&refs);
+        let make = move || {
+            NodeActor::new(Arc::clone(&actor_env), Arc::clone(&actor_refs), readiness.clone())
+        };
         let actor = system.spawn(path.clone(), SpawnOptions::default(), make);
-        // Set once: the env is made here.
-        let _unset = env.node_actor.set(actor.map_err(StartError::Spawn)?);
+        let actor = actor.map_err(StartError::Spawn)?;
+        // Set once: both are made here.
+        let _unset = env.tasks.set(TaskSpawner::new(actor.clone()));
+        let _unset = refs.node.set(actor);
         if let Err(error) = until_ready(ready).await {
             system.stop_and_wait(&path, OPEN_DEADLINE).await;
             return Err(error);
         }
-        system.set_activator("instance", activator(Arc::clone(&env)));
+        system.set_activator("instance", activator(Arc::clone(&env), Arc::clone(&refs)));
         let desk_env = Arc::clone(&env);
+        let desk_refs = Arc::clone(&refs);
         // One that cannot live must not take the node down.
         let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
         let options =
             || SpawnOptions { parent: Some(path.clone()), supervision, ..SpawnOptions::default() };
-        let queue = move || LocalActor::new(Arc::clone(&desk_env));
+        let queue = move || LocalActor::new(Arc::clone(&desk_env), Arc::clone(&desk_refs));
         system.spawn(local_path(), options(), queue).map_err(StartError::Spawn)?;
         let address_env = Arc::clone(&env);
         let address = move || MasterIpActor::new(Arc::clone(&address_env));
         let place = master_ip_path(env.node);
         system.spawn(place, options(), address).map_err(StartError::Spawn)?;
         crate::metadata::resume(&env).await;
-        Ok(Self { system: system.clone(), env })
+        Ok(Self { system: system.clone(), env, refs })
     }
 
     /// Lets guests come from other nodes and go there, once the system has its link.
@@ -146,9 +155,8 @@ impl NodeSide {
             self.admit_arrivals(),
             move |_, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
-                let handed_on = actor
-                    .act(move |_, ctx| ctx.spawn_then(receive(env, coming, stream), |_, (), _| {}));
+                let Some(tasks) = env.tasks.get().cloned() else { return };
+                let handed_on = tasks.spawn_with(move |_| receive(env, coming, stream));
                 if let Err(why) = handed_on {
                     tracing::warn!(
                         instance = %coming.instance,
@@ -198,13 +206,13 @@ impl NodeSide {
             },
             move |peer, request, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Some(tasks) = env.tasks.get().cloned() else { return };
                 let Ok(device) = env.arrivals.device(peer, &request.coming, request.disk) else {
                     return;
                 };
                 let send = send_checksums(env, device, request, stream);
                 // The other node sees its stream end, and its job fails.
-                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
+                let _refused = tasks.spawn(send);
             },
         )
     }
@@ -226,10 +234,10 @@ impl NodeSide {
             move |peer, dump| admit(&check, |env| env.grants.check(peer.node.into(), dump)),
             move |peer, dump, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Some(tasks) = env.tasks.get().cloned() else { return };
                 let serve = serve_dump(env, peer.node.into(), dump, stream);
                 // The other node sees its stream end, and its job fails.
-                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+                let _refused = tasks.spawn(serve);
             },
         )
     }
@@ -240,10 +248,10 @@ impl NodeSide {
             move |_, wanted| admit(&check, |env| env.abroad.check(&wanted.secret)),
             move |_, wanted, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Some(tasks) = env.tasks.get().cloned() else { return };
                 let serve = crate::calls::serve_abroad(env, wanted, stream);
                 // The other cluster sees its stream end, and its job fails.
-                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+                let _refused = tasks.spawn(serve);
             },
         )
     }
@@ -254,10 +262,10 @@ impl NodeSide {
             |_, _| Ok(()),
             move |_, image, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Some(tasks) = env.tasks.get().cloned() else { return };
                 let serve = serve_image(env, image, stream);
                 // The other node sees its stream end, and asks the next one.
-                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+                let _refused = tasks.spawn(serve);
             },
         )
     }
@@ -268,11 +276,11 @@ impl NodeSide {
             move |peer, part| admit(&check, |env| env.offers.device(peer, part.disk)),
             move |peer, part, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Some(tasks) = env.tasks.get().cloned() else { return };
                 let Ok(device) = env.offers.device(peer, part.disk) else { return };
                 let send = send_part(env, device, part, stream);
                 // The other node sees its stream end, and its job asks again.
-                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
+                let _refused = tasks.spawn(send);
             },
         )
     }
@@ -280,12 +288,12 @@ impl NodeSide {
     fn answer_probes(&self) -> Result<(), BulkError> {
         let env = Arc::downgrade(&self.env);
         let hold = move |_: &_, (), mut stream: gantry_link::BulkStream| {
-            let Some(actor) = env.upgrade().and_then(|it| it.node_actor.get().cloned()) else {
+            let Some(tasks) = env.upgrade().and_then(|env| env.tasks.get().cloned()) else {
                 return;
             };
             // Dropping the stream now would reset it before the neighbor has read our reply.
             let closed = async move { drop((stream.reader.read().await, stream)) };
-            let _refused = actor.act(move |_, ctx| ctx.spawn_then(closed, |_, (), _| {}));
+            let _refused = tasks.spawn(closed);
         };
         self.system.bulk().accept::<Probe>(|_, _| Ok(()), hold)
     }
@@ -295,7 +303,7 @@ impl NodeSide {
     /// those of one that does not answer.
     pub async fn report(&self, patience: Duration) -> bool {
         let mut reported = self.env.reported.subscribe();
-        let Some(actor) = self.env.node_actor.get() else { return false };
+        let Some(actor) = self.refs.node.get() else { return false };
         // Refused only by an actor that ends; then there is nothing to wait for.
         let asked = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
         asked && tokio::time::timeout(patience, reported.wait_for(|done| *done)).await.is_ok()

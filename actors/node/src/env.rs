@@ -1,9 +1,8 @@
 //! What the actors of one node share. No decisions; the actors own all state but what is here.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use gantry_host::CommandRunner;
@@ -15,11 +14,10 @@ use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::Timestamp;
-use gantry_runtime::{BlockingClass, BlockingError, LocalRef, Platform, System};
+use gantry_runtime::{BlockingClass, BlockingError, Platform, System};
 use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
-use crate::actors::{InstanceActor, NodeActor};
 use crate::config::{Membership, NodeConfig};
 use crate::delays::DelaySockets;
 use crate::failpoints::CrashPoints;
@@ -39,6 +37,7 @@ use crate::tables::metadata::Services;
 use crate::tables::offers::Offers;
 use crate::tables::replicas::ReplicaReports;
 use crate::tables::stops::Stops;
+use crate::tasks::TaskSpawner;
 
 /// How long a node call waits for a place on the disk pool. A flush takes milliseconds and several
 /// share one, so this is passed only by a disk that hangs. Lower fails jobs when a disk hiccups;
@@ -103,10 +102,8 @@ pub(crate) struct NodeEnv {
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
     platform: Platform,
-    /// The instance actors that live, for events of their guests.
-    instances: Mutex<BTreeMap<InstanceUuid, LocalRef<InstanceActor>>>,
-    /// The node's actor, for changes of guests that its hypervisor does not push.
-    pub(crate) node_actor: OnceLock<LocalRef<NodeActor>>,
+    /// Runs tasks beside the node's actor, once that is started.
+    pub(crate) tasks: OnceLock<TaskSpawner>,
     calls: watch::Sender<usize>,
     closing: AtomicBool,
 }
@@ -151,8 +148,7 @@ impl NodeEnv {
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),
-            instances: Mutex::default(),
-            node_actor: OnceLock::new(),
+            tasks: OnceLock::new(),
             calls: watch::Sender::new(0),
             closing: AtomicBool::new(false),
         })
@@ -252,29 +248,6 @@ impl NodeEnv {
         let who = node_path(self.node);
         let until = self.platform.clock().now() + wait;
         self.platform.blocking(class, name, who.as_str(), until, work).await
-    }
-
-    pub(crate) fn instance(&self, instance: InstanceUuid) -> Option<LocalRef<InstanceActor>> {
-        self.with_instances(|instances| instances.get(&instance).cloned())
-    }
-
-    pub(crate) fn instance_lives(&self, instance: InstanceUuid, actor: LocalRef<InstanceActor>) {
-        self.with_instances(|instances| {
-            instances.insert(instance, actor);
-        });
-    }
-
-    pub(crate) fn instance_ended(&self, instance: InstanceUuid) {
-        self.with_instances(|instances| {
-            instances.remove(&instance);
-        });
-    }
-
-    fn with_instances<T>(
-        &self,
-        f: impl FnOnce(&mut BTreeMap<InstanceUuid, LocalRef<InstanceActor>>) -> T,
-    ) -> T {
-        f(&mut self.instances.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Counts one call as long as the guard lives.

@@ -30,6 +30,7 @@ mod scripts;
 mod shell;
 mod storage;
 mod tables;
+mod tasks;
 mod transfer;
 mod usage;
 

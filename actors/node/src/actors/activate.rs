@@ -9,6 +9,7 @@ use gantry_model::rpc::calls::{CallTarget, disk_path, instance_path, node_path};
 use gantry_runtime::{Escalation, LocalRef, SpawnError, SpawnOptions, Supervision, System};
 use gantry_wire::{ActorPath, NotDelivered};
 
+use super::ActorRefs;
 use super::disk::DiskActor;
 use super::instance::InstanceActor;
 use crate::env::NodeEnv;
@@ -23,9 +24,10 @@ const PASSIVATE_AFTER: Duration = Duration::from_secs(60);
 /// The activator of everything under `/instance`.
 pub(crate) fn activator(
     env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
 ) -> impl Fn(&System, &ActorPath) -> Result<(), NotDelivered> + Send + Sync + 'static {
     move |system, path| match target_of(path) {
-        Some(CallTarget::Instance(instance)) => activate(system, &env, instance).map(drop),
+        Some(CallTarget::Instance(instance)) => activate(system, &env, &refs, instance).map(drop),
         Some(CallTarget::Disk(instance, disk_idx)) => {
             let disk_env = Arc::clone(&env);
             let make = move || DiskActor::new(Arc::clone(&disk_env), instance, disk_idx);
@@ -42,19 +44,22 @@ pub(crate) fn activator(
 pub(crate) fn activate(
     system: &System,
     env: &Arc<NodeEnv>,
+    refs: &Arc<ActorRefs>,
     instance: InstanceUuid,
 ) -> Result<LocalRef<InstanceActor>, NotDelivered> {
     let actor_env = Arc::clone(env);
-    let make = move || InstanceActor::new(Arc::clone(&actor_env), instance);
+    let actor_refs = Arc::clone(refs);
+    let make =
+        move || InstanceActor::new(Arc::clone(&actor_env), Arc::clone(&actor_refs), instance);
     let path = CallTarget::Instance(instance).path(env.node);
     match system.spawn(path, options(env), make) {
         Ok(actor) => {
-            env.instance_lives(instance, actor.clone());
+            refs.add_instance(instance, actor.clone());
             Ok(actor)
         }
         Err(error @ SpawnError::AlreadyLive(_)) => {
             // Just being made by another thread, or just ending.
-            env.instance(instance).ok_or_else(|| NotDelivered::Stopped(error.to_string()))
+            refs.instance(instance).ok_or_else(|| NotDelivered::Stopped(error.to_string()))
         }
         Err(error) => Err(NotDelivered::Stopped(error.to_string())),
     }

@@ -21,6 +21,7 @@ use stopping::LocalStop;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::ActorRefs;
 use super::node::NodeActor;
 use crate::calls::{
     Answer, CallActor, CallCallQueue, PastMaster, act_past_master, hold_calls, release_calls,
@@ -47,6 +48,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 /// dies the guest goes on; the call at work is an open intent; the console's ring begins anew.
 pub(crate) struct InstanceActor {
     pub(super) env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
     pub(super) instance: InstanceUuid,
     pub(super) queue: CallCallQueue,
     pub(super) local_stops: Vec<LocalStop>,
@@ -69,9 +71,10 @@ struct Followed {
 }
 
 impl InstanceActor {
-    pub(crate) fn new(env: Arc<NodeEnv>, instance: InstanceUuid) -> Self {
+    pub(crate) fn new(env: Arc<NodeEnv>, refs: Arc<ActorRefs>, instance: InstanceUuid) -> Self {
         Self {
             env,
+            refs,
             instance,
             queue: CallCallQueue::new(1),
             local_stops: Vec::new(),
@@ -153,7 +156,7 @@ impl InstanceActor {
     where
         F: FnOnce(&mut NodeActor, &mut Context<NodeActor>) + Send + 'static,
     {
-        if let Some(node) = self.env.node_actor.get()
+        if let Some(node) = self.refs.node.get()
             && let Err(why) = node.act(told)
         {
             tracing::debug!(instance = %self.instance, %why, "could not notify the node of a call");
@@ -208,7 +211,7 @@ impl Actor for InstanceActor {
     }
 
     fn stopping(&mut self, _: &mut Context<Self>) {
-        self.env.instance_ended(self.instance);
+        self.refs.remove_instance(self.instance);
     }
 }
 

@@ -14,6 +14,7 @@ use gantry_model::rpc::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
 use gantry_wire::{ErrorChain, Message};
 
+use super::ActorRefs;
 use super::activate::activate;
 use super::instance::InstanceActor;
 use super::node::guests::{AllGuests, list_all};
@@ -34,12 +35,13 @@ type Done = Result<Vec<String>, Fault>;
 /// again, and whoever waited asks again.
 pub(crate) struct LocalActor {
     pub(super) env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
     pub(super) lists_volumes: bool,
 }
 
 impl LocalActor {
-    pub(crate) fn new(env: Arc<NodeEnv>) -> Self {
-        Self { env, lists_volumes: false }
+    pub(crate) fn new(env: Arc<NodeEnv>, refs: Arc<ActorRefs>) -> Self {
+        Self { env, refs, lists_volumes: false }
     }
 
     /// Hands an act to the guest's actor, unless a master can do it.
@@ -59,7 +61,7 @@ impl LocalActor {
                 return reply.send(Err(Fault::new(FaultCode::WrongState, text)));
             }
             let forced = matches!(seen, MasterSeen::Reachable { .. });
-            let guest = match activate(ctx.system(), &queue.env, instance) {
+            let guest = match activate(ctx.system(), &queue.env, &queue.refs, instance) {
                 Ok(guest) => guest,
                 Err(why) => return reply.send(Err(not_reached(instance, &why))),
             };
@@ -84,7 +86,7 @@ impl LocalActor {
         InstanceActor: Handler<M>,
         T: Send + 'static,
     {
-        let guest = match activate(ctx.system(), &self.env, instance) {
+        let guest = match activate(ctx.system(), &self.env, &self.refs, instance) {
             Ok(guest) => guest,
             Err(why) => return reply.send(Err(not_reached(instance, &why))),
         };

@@ -10,10 +10,12 @@ mod disk;
 mod instance;
 mod local;
 mod master_ip;
-pub(crate) mod node;
+mod node;
+mod refs;
 
 pub(crate) use activate::{activate, activator};
 pub(crate) use instance::InstanceActor;
 pub(crate) use local::LocalActor;
 pub(crate) use master_ip::MasterIpActor;
 pub(crate) use node::{NodeActor, Readiness};
+pub(crate) use refs::ActorRefs;

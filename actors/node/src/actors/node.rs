@@ -31,6 +31,7 @@ use guests::{AllGuests, GuestLooks, list_all};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
+use super::ActorRefs;
 use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, take_call};
 use crate::env::NodeEnv;
 use crate::facts;
@@ -63,6 +64,7 @@ pub(crate) enum Readiness {
 /// begins with a full report.
 pub(crate) struct NodeActor {
     pub(super) env: Arc<NodeEnv>,
+    refs: Arc<ActorRefs>,
     pub(super) queue: CallCallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
@@ -78,9 +80,14 @@ pub(crate) struct NodeActor {
 }
 
 impl NodeActor {
-    pub(crate) fn new(env: Arc<NodeEnv>, readiness: watch::Sender<Readiness>) -> Self {
+    pub(crate) fn new(
+        env: Arc<NodeEnv>,
+        refs: Arc<ActorRefs>,
+        readiness: watch::Sender<Readiness>,
+    ) -> Self {
         Self {
             env,
+            refs,
             queue: CallCallQueue::new(CALLS_WAITING_MAX),
             feed: None,
             looks: GuestLooks::default(),

@@ -88,8 +88,8 @@ pub(crate) async fn serve(
         };
         tracing::warn!(tap, %error, "the metadata service of a guest has ended");
     };
-    let actor = env.node_actor.get().ok_or("the node is starting")?;
-    Ok(actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}))?)
+    let tasks = env.tasks.get().ok_or("the node is starting")?;
+    Ok(tasks.spawn(work)?)
 }
 
 /// Serves a guest that has a communication interface. Returns warnings: it runs anyway.

@@ -253,11 +253,10 @@ async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
 /// Through the node's actor, because the environment holds no actor system.
 async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicasReported, Fault> {
     let (sender, answer) = oneshot::channel();
-    let sent = env.node_actor.get().ok_or_else(stopping)?.act(move |_, ctx| {
-        let master = ctx.system().actor_ref::<ReportReplicas>(cluster_path());
-        ctx.spawn_then(master.ask(report, REPORT_TIMEOUT), |_, answer, _| {
-            drop(sender.send(answer));
-        });
+    let sent = env.tasks.get().ok_or_else(stopping)?.spawn_with(move |system| {
+        let master = system.actor_ref::<ReportReplicas>(cluster_path());
+        let asked = master.ask(report, REPORT_TIMEOUT);
+        async move { drop(sender.send(asked.await)) }
     });
     sent.map_err(|_| stopping())?;
     answer.await.map_err(|_| stopping())?.map_err(|error| Fault::from_ask(&error))?

@@ -7,15 +7,15 @@ use std::sync::Weak;
 use gantry_hv::{HvError, Hypervisor, PostCopy};
 use gantry_link::{BulkStream, Link};
 use gantry_model::ids::NodeUuid;
-use gantry_runtime::{BulkKind, LocalRef};
+use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use crate::actors::NodeActor;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 use crate::tables::arrivals::Coming;
+use crate::tasks::TaskSpawner;
 
 /// Bytes taken from a hypervisor at once. Lower costs more system calls.
 const PIECE_BYTES: usize = 128 * 1024;
@@ -49,12 +49,12 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
 #[derive(Clone)]
 pub(crate) struct Tunnels {
     pub(crate) link: Option<Weak<dyn Link>>,
-    actor: Option<LocalRef<NodeActor>>,
+    tasks: Option<TaskSpawner>,
 }
 
 impl Tunnels {
     pub(crate) fn of(env: &NodeEnv) -> Self {
-        Self { link: env.link.get().cloned(), actor: env.node_actor.get().cloned() }
+        Self { link: env.link.get().cloned(), tasks: env.tasks.get().cloned() }
     }
 
     /// A tunnel outlasts the call that opens it. If it cannot be started, its socket closes.
@@ -68,8 +68,8 @@ impl Tunnels {
                 tracing::info!(%error, "a connection between two hypervisors has ended");
             }
         };
-        if let Some(actor) = &self.actor {
-            let _refused = actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}));
+        if let Some(tasks) = &self.tasks {
+            let _refused = tasks.spawn(work);
         }
     }
 

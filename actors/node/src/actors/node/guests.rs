@@ -277,17 +277,17 @@ impl NodeActor {
         runs: bool,
         ctx: &mut Context<Self>,
     ) {
-        if let Some(actor) = self.env.instance(instance) {
+        if let Some(actor) = self.refs.instance(instance) {
             match actor.act(|actor, ctx| actor.look(ctx)) {
                 Ok(()) => return,
                 // Passivated, or about to be made again: forgotten, so that a new one is made.
                 Err(why) => {
                     tracing::debug!(%instance, %why, "could not notify an instance actor");
-                    self.env.instance_ended(instance);
+                    self.refs.remove_instance(instance);
                 }
             }
         }
-        if runs && let Err(why) = activate(ctx.system(), &self.env, instance) {
+        if runs && let Err(why) = activate(ctx.system(), &self.env, &self.refs, instance) {
             tracing::warn!(%instance, %why, "a running guest has no actor");
         }
     }

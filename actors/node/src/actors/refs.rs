@@ -1,0 +1,36 @@
+//! How the actors of one node find each other.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use gantry_model::ids::InstanceUuid;
+use gantry_runtime::LocalRef;
+
+use super::{InstanceActor, NodeActor};
+
+/// Refs to the actors of this node.
+#[derive(Default)]
+pub(crate) struct ActorRefs {
+    /// The node's actor, for changes of guests that its hypervisor does not push.
+    pub(crate) node: OnceLock<LocalRef<NodeActor>>,
+    /// The instance actors that live, for events of their guests.
+    instances: Mutex<BTreeMap<InstanceUuid, LocalRef<InstanceActor>>>,
+}
+
+impl ActorRefs {
+    pub(super) fn instance(&self, instance: InstanceUuid) -> Option<LocalRef<InstanceActor>> {
+        self.instances().get(&instance).cloned()
+    }
+
+    pub(super) fn add_instance(&self, instance: InstanceUuid, actor: LocalRef<InstanceActor>) {
+        self.instances().insert(instance, actor);
+    }
+
+    pub(super) fn remove_instance(&self, instance: InstanceUuid) {
+        self.instances().remove(&instance);
+    }
+
+    fn instances(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, LocalRef<InstanceActor>>> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
