@@ -1,34 +1,34 @@
 //! The node side as a whole: started and stopped by the daemon.
 
-use std::sync::{Arc, Weak};
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{Blocking, BlockingLost};
-use gantry_link::{BulkError, BulkRefusal, Peer};
+use gantry_link::{BulkError, BulkRefusal, BulkStream, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{local_path, master_ip_path};
 use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{
-    BlockingClass, Escalation, Platform, SpawnError, SpawnOptions, Supervision, System,
+    BlockingClass, BulkKind, Escalation, Platform, SpawnError, SpawnOptions, Supervision, System,
 };
 use gantry_wire::NotDelivered;
 use tokio::sync::watch;
 
 use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
-    ChecksumRequest, DiskPart, ImageCopy, receive_disk, send_checksums, send_part, serve_dump,
-    serve_image,
+    ChecksumRequest, DiskPart, ImageCopy, Wanted, receive_disk, send_checksums, send_part,
+    serve_abroad, serve_dump, serve_image,
 };
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
 use crate::health_check::neighbors::Probe;
 use crate::journal::{Journal, JournalError, Medium};
-use crate::tables::arrivals::Coming;
 use crate::tables::grants::DumpFile;
 use crate::tasks::TaskSpawner;
-use crate::transfer::incoming::{GuestMemory, receive};
+use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, receive_pages};
 
 /// How long the node may take to find its guests. A thousand of them are asked in some seconds.
 /// Lower fails the start of a busy node after a reboot; higher hides a hypervisor that hangs.
@@ -74,15 +74,12 @@ impl std::fmt::Debug for NodeSide {
     }
 }
 
-/// Decides about a bulk transfer with `check`, unless the node is shutting down.
-fn admit<T, E: std::error::Error>(
-    env: &Weak<NodeEnv>,
-    check: impl FnOnce(&NodeEnv) -> Result<T, E>,
-) -> Result<(), BulkRefusal> {
-    let Some(env) = env.upgrade() else {
-        return Err(BulkRefusal::Declined { reason: "the node is shutting down".to_owned() });
-    };
-    check(&env).map(drop).map_err(|error| BulkRefusal::declined(&error))
+/// Serves a bulk stream beside the node's actor. If that refuses, the peer sees its stream end, and
+/// its job fails or asks again.
+fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
+    if let Some(tasks) = env.tasks.get() {
+        let _refused = tasks.spawn(serve);
+    }
 }
 
 impl NodeSide {
@@ -150,30 +147,15 @@ impl NodeSide {
     /// # Errors
     /// When it has none.
     pub fn connect(&self) -> Result<(), BulkError> {
-        let take = Arc::downgrade(&self.env);
-        self.system.bulk().accept::<GuestMemory>(
-            self.admit_arrivals(),
-            move |_, coming, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let handed_on = tasks.spawn_with(move |_| receive(env, coming, stream));
-                if let Err(why) = handed_on {
-                    tracing::warn!(
-                        instance = %coming.instance,
-                        %why,
-                        "cannot accept an incoming migration"
-                    );
-                }
+        self.accept_migrations()?;
+        self.accept_copies()?;
+        self.accept::<Probe, (), Infallible>(
+            |_, _, ()| Ok(()),
+            |env, _, (), mut stream| {
+                // Dropping the stream now would reset it before the neighbor has read our reply.
+                spawn(env, async move { drop((stream.reader.read().await, stream)) });
             },
         )?;
-        self.offer_disks()?;
-        self.serve_dumps()?;
-        self.serve_images()?;
-        self.serve_abroad()?;
-        self.receive_disks()?;
-        self.serve_checksums()?;
-        self.receive_pages()?;
-        self.answer_probes()?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));
@@ -181,121 +163,93 @@ impl NodeSide {
         Ok(())
     }
 
-    fn admit_arrivals(&self) -> impl Fn(&Peer, &Coming) -> Result<(), BulkRefusal> + use<> {
-        let env = Arc::downgrade(&self.env);
-        move |peer, coming| admit(&env, |env| env.arrivals.check(peer, coming))
-    }
-
-    fn receive_disks(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
-        self.system.bulk().accept::<crate::transfer::incoming::GuestDisk>(
-            move |peer, coming| admit(&check, |env| env.arrivals.disks(peer, coming)),
-            move |peer, coming, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Ok(disks) = env.arrivals.disks(peer, &coming) else { return };
-                receive_disk(&env, disks.endpoint, stream);
-            },
-        )
-    }
-
-    fn serve_checksums(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
-        self.system.bulk().accept::<ChecksumRequest>(
-            move |peer, request| {
-                admit(&check, |env| env.arrivals.device(peer, &request.coming, request.disk))
-            },
-            move |peer, request, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let Ok(device) = env.arrivals.device(peer, &request.coming, request.disk) else {
-                    return;
+    /// Takes bulk streams of one kind: `check` decides whether the peer may open one, and `take`
+    /// gets it. Both run on the network thread and must return at once.
+    fn accept<Kind: BulkKind, Granted: 'static, Refusal: std::error::Error + 'static>(
+        &self,
+        check: impl Fn(&NodeEnv, &Peer, &Kind::Header) -> Result<Granted, Refusal>
+        + Send
+        + Sync
+        + 'static,
+        take: impl Fn(&Arc<NodeEnv>, &Peer, Kind::Header, BulkStream) + Send + Sync + 'static,
+    ) -> Result<(), BulkError> {
+        let check_env = Arc::downgrade(&self.env);
+        let take_env = Arc::downgrade(&self.env);
+        self.system.bulk().accept::<Kind>(
+            move |peer, header| {
+                let Some(env) = check_env.upgrade() else {
+                    let reason = "the node is shutting down".to_owned();
+                    return Err(BulkRefusal::Declined { reason });
                 };
-                let send = send_checksums(env, device, request, stream);
-                // The other node sees its stream end, and its job fails.
-                let _refused = tasks.spawn(send);
+                check(&env, peer, header).map(drop).map_err(|error| BulkRefusal::declined(&error))
+            },
+            move |peer, header, stream| {
+                if let Some(env) = take_env.upgrade() {
+                    take(&env, peer, header, stream);
+                }
             },
         )
     }
 
-    fn receive_pages(&self) -> Result<(), BulkError> {
-        let take = Arc::downgrade(&self.env);
-        self.system.bulk().accept::<crate::transfer::incoming::GuestPages>(
-            self.admit_arrivals(),
-            move |_, coming, stream| {
-                let Some(env) = take.upgrade() else { return };
-                crate::transfer::incoming::receive_pages(&env, coming, stream);
+    /// Takes the memory and the disks of guests that move here.
+    fn accept_migrations(&self) -> Result<(), BulkError> {
+        self.accept::<GuestMemory, _, _>(
+            |env, peer, coming| env.arrivals.check(peer, coming),
+            |env, _, coming, stream| {
+                let Some(tasks) = env.tasks.get() else { return };
+                let env = Arc::clone(env);
+                if let Err(why) = tasks.spawn_with(move |_| receive(env, coming, stream)) {
+                    let instance = coming.instance;
+                    tracing::warn!(%instance, %why, "cannot accept an incoming migration");
+                }
+            },
+        )?;
+        self.accept::<GuestPages, _, _>(
+            |env, peer, coming| env.arrivals.check(peer, coming),
+            |env, _, coming, stream| receive_pages(env, coming, stream),
+        )?;
+        self.accept::<GuestDisk, _, _>(
+            |env, peer, coming| env.arrivals.disks(peer, coming),
+            |env, peer, coming, stream| {
+                if let Ok(disks) = env.arrivals.disks(peer, &coming) {
+                    receive_disk(env, disks.endpoint, stream);
+                }
+            },
+        )?;
+        self.accept::<ChecksumRequest, _, _>(
+            |env, peer, request| env.arrivals.device(peer, &request.coming, request.disk),
+            |env, peer, request, stream| {
+                if let Ok(device) = env.arrivals.device(peer, &request.coming, request.disk) {
+                    spawn(env, send_checksums(Arc::clone(env), device, request, stream));
+                }
             },
         )
     }
 
-    fn serve_dumps(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
-        self.system.bulk().accept::<DumpFile>(
-            move |peer, dump| admit(&check, |env| env.grants.check(peer.node.into(), dump)),
-            move |peer, dump, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let serve = serve_dump(env, peer.node.into(), dump, stream);
-                // The other node sees its stream end, and its job fails.
-                let _refused = tasks.spawn(serve);
+    /// Serves disks, dumps and images to other nodes, and instances to other clusters.
+    fn accept_copies(&self) -> Result<(), BulkError> {
+        self.accept::<DiskPart, _, _>(
+            |env, peer, part| env.offers.device(peer, part.disk),
+            |env, peer, part, stream| {
+                if let Ok(device) = env.offers.device(peer, part.disk) {
+                    spawn(env, send_part(Arc::clone(env), device, part, stream));
+                }
             },
-        )
-    }
-
-    fn serve_abroad(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
-        self.system.bulk().accept::<crate::calls::Wanted>(
-            move |_, wanted| admit(&check, |env| env.abroad.check(&wanted.secret)),
-            move |_, wanted, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let serve = crate::calls::serve_abroad(env, wanted, stream);
-                // The other cluster sees its stream end, and its job fails.
-                let _refused = tasks.spawn(serve);
+        )?;
+        self.accept::<DumpFile, _, _>(
+            |env, peer, dump| env.grants.check(peer.node.into(), dump),
+            |env, peer, dump, stream| {
+                spawn(env, serve_dump(Arc::clone(env), peer.node.into(), dump, stream));
             },
+        )?;
+        self.accept::<ImageCopy, (), Infallible>(
+            |_, _, _| Ok(()),
+            |env, _, image, stream| spawn(env, serve_image(Arc::clone(env), image, stream)),
+        )?;
+        self.accept::<Wanted, _, _>(
+            |env, _, wanted| env.abroad.check(&wanted.secret),
+            |env, _, wanted, stream| spawn(env, serve_abroad(Arc::clone(env), wanted, stream)),
         )
-    }
-
-    fn serve_images(&self) -> Result<(), BulkError> {
-        let take = Arc::downgrade(&self.env);
-        self.system.bulk().accept::<ImageCopy>(
-            |_, _| Ok(()),
-            move |_, image, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let serve = serve_image(env, image, stream);
-                // The other node sees its stream end, and asks the next one.
-                let _refused = tasks.spawn(serve);
-            },
-        )
-    }
-
-    fn offer_disks(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
-        self.system.bulk().accept::<DiskPart>(
-            move |peer, part| admit(&check, |env| env.offers.device(peer, part.disk)),
-            move |peer, part, stream| {
-                let Some(env) = take.upgrade() else { return };
-                let Some(tasks) = env.tasks.get().cloned() else { return };
-                let Ok(device) = env.offers.device(peer, part.disk) else { return };
-                let send = send_part(env, device, part, stream);
-                // The other node sees its stream end, and its job asks again.
-                let _refused = tasks.spawn(send);
-            },
-        )
-    }
-
-    fn answer_probes(&self) -> Result<(), BulkError> {
-        let env = Arc::downgrade(&self.env);
-        let hold = move |_: &_, (), mut stream: gantry_link::BulkStream| {
-            let Some(tasks) = env.upgrade().and_then(|env| env.tasks.get().cloned()) else {
-                return;
-            };
-            // Dropping the stream now would reset it before the neighbor has read our reply.
-            let closed = async move { drop((stream.reader.read().await, stream)) };
-            let _refused = tasks.spawn(closed);
-        };
-        self.system.bulk().accept::<Probe>(|_, _| Ok(()), hold)
     }
 
     /// Reports to the leader at once, whoever it is now, and waits at most `patience` until it has
