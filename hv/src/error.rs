@@ -1,14 +1,13 @@
 //! Why a hypervisor could not do what was asked.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use gantry_host::{CommandError, ProcessError};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HypervisorKind, ParamError};
 use gantry_model::units::MiB;
-
-use crate::kvm::QmpError;
 
 /// Why a hypervisor could not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -387,9 +386,63 @@ impl HvError {
     }
 }
 
+/// Why QEMU did not do what it was told.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QmpError {
+    /// Nobody listens.
+    #[error("could not connect to {path}: {reason}")]
+    Connect {
+        /// The socket.
+        path: PathBuf,
+        /// What the system says.
+        reason: String,
+    },
+    /// The answer did not come in time.
+    #[error("no answer to {what} in {timeout:?}")]
+    TimedOut {
+        /// What was awaited.
+        what: String,
+        /// For how long.
+        timeout: Duration,
+    },
+    /// QEMU refused.
+    #[error("qemu says {class}: {description}")]
+    Refused {
+        /// Its class of error.
+        class: String,
+        /// Its words.
+        description: String,
+    },
+    /// QEMU said something that is not the protocol.
+    #[error("not valid QMP: {reason}")]
+    Garbage {
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The connection has ended.
+    #[error("connection to the monitor ended: {reason}")]
+    Closed {
+        /// How.
+        reason: String,
+    },
+}
+
 /// A value that is refused, and what is `accepted` instead.
 pub(crate) fn invalid(field: &'static str, value: impl ToString, accepted: &str) -> HvError {
     HvError::Invalid { field, value: value.to_string(), reason: format!("it must be {accepted}") }
+}
+
+/// A parameter that was stored by a program with other rules.
+pub(crate) fn invalid_parameter(error: ParamError) -> HvError {
+    match error {
+        ParamError::BadValue { name, value, expected } => invalid(name, value, &expected),
+        ParamError::Conflict { name, value, conflict } => {
+            HvError::Invalid { field: name, value, reason: format!("it {conflict}") }
+        }
+        ParamError::Unknown { name, known } => {
+            invalid("parameter", name, &format!("one of {known}"))
+        }
+    }
 }
 
 fn still_runs(asked: bool) -> &'static str {

@@ -12,6 +12,7 @@
 
 #![warn(missing_docs)]
 
+mod blocking;
 pub mod conformance;
 mod console;
 pub mod container;
@@ -44,7 +45,7 @@ pub use contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
-pub use error::HvError;
+pub use error::{HvError, QmpError};
 pub use managed::{Managed, ManagedConfig};
 pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};

@@ -11,8 +11,9 @@ use gantry_model::units::MiB;
 
 use super::sandbox;
 use super::sandbox::{cgroup, entrance, on_cgroup, start_failed};
+use crate::blocking::on_path;
 use crate::error::HvError;
-use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, on_path, until};
+use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, until};
 use crate::nic::refuse_vlans;
 
 /// How long the guest's script may take.

@@ -18,10 +18,11 @@ use tokio::sync::OnceCell;
 use super::sandbox;
 use super::sandbox::{cgroup, cgroup_name, on_cgroup, start_failed};
 use super::veth::{self, Veths};
+use crate::blocking::on_path;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
-    Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, on_path, until,
+    Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, until,
 };
 use crate::nic::{program, tag_uplinks, vlans_of};
 use crate::socket_reader::read_quietly;

@@ -11,8 +11,9 @@ use gantry_host::{Cgroup, Command, has_loop_device, tail};
 use gantry_model::config::DiskMode;
 use gantry_model::units::MiB;
 
+use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
-use crate::managed::{Guest, ManagedConfig, SHELL, Seen, on_path, until};
+use crate::managed::{Guest, ManagedConfig, SHELL, Seen, until};
 
 const CONTROLLERS: [&str; 3] = ["cpu", "cpuset", "memory"];
 

@@ -9,8 +9,9 @@ use gantry_host::net::netlink::Netlink;
 use gantry_model::config::{Nic, NicMode};
 use tokio::sync::Mutex;
 
+use crate::blocking::on_path;
 use crate::error::HvError;
-use crate::managed::{Guest, on_path};
+use crate::managed::Guest;
 use crate::nic::{Wiring, refused};
 
 /// The node's end of an interface, unless that is bridged.

@@ -9,14 +9,13 @@ use firmware::with_firmware;
 use gantry_host::Command;
 use gantry_model::config::GuestSpec;
 use gantry_model::params::{
-    Firmware, HvParams, HypervisorKind, HypervisorParams, KvmParams, ParamError, RebootBehavior,
-    SecurityModel,
+    Firmware, HvParams, HypervisorKind, HypervisorParams, KvmParams, RebootBehavior, SecurityModel,
 };
 use memory::with_memory;
 use netdev::{Cable, with_nics};
 
-use crate::error::HvError;
 pub(super) use crate::error::invalid;
+use crate::error::{HvError, invalid_parameter};
 use crate::kvm::lifecycle::probe::Accelerator;
 use crate::kvm::lifecycle::run_dir::RunDir;
 
@@ -61,19 +60,6 @@ pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
     }
 }
 
-/// A parameter that was stored by a program with other rules.
-pub(crate) fn refused(error: ParamError) -> HvError {
-    match error {
-        ParamError::BadValue { name, value, expected } => invalid(name, value, &expected),
-        ParamError::Conflict { name, value, conflict } => {
-            HvError::Invalid { field: name, value, reason: format!("it {conflict}") }
-        }
-        ParamError::Unknown { name, known } => {
-            invalid("parameter", name, &format!("one of {known}"))
-        }
-    }
-}
-
 /// Most processors of a PC under QEMU 7.2.
 const VCPUS_MAX: u32 = 255;
 
@@ -109,7 +95,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     if !(1..=VCPUS_MAX).contains(&spec.vcpus) {
         return Err(invalid("vcpus", spec.vcpus, &format!("between 1 and {VCPUS_MAX}")));
     }
-    params.check(Some(spec.vcpus)).map_err(refused)?;
+    params.check(Some(spec.vcpus)).map_err(invalid_parameter)?;
     if params.security_model == SecurityModel::Pool && spec.uid_pool.is_empty() {
         let accepted = "auto, none or user, because the cluster has no pool of user ids \
                         (`cluster modify --uid-pool`)";

@@ -21,12 +21,11 @@ pub(crate) mod sandbox;
 
 pub use cmdline::display::Display;
 pub use cmdline::netdev::{Cable, tap_name};
-pub(crate) use cmdline::refused;
 pub use cmdline::{DiskPath, LaunchPlan, check, command};
 pub use hypervisor::{KvmConfig, KvmHypervisor};
 pub use lifecycle::probe::{Accelerator, AcceleratorChoice, TrialError, try_kvm};
 pub use lifecycle::run_dir::{DiskWork, GuestRecord, RunDir};
 pub use lifecycle::taps::SCRIPTS;
-pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpError, QmpEvent};
+pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpEvent};
 pub use sandbox::run_as::Isolation;
 pub use sandbox::scope::GuestScopes;

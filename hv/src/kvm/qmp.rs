@@ -13,7 +13,7 @@ pub(crate) mod migration;
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::command::{QmpCommand, commands, to_json};
 use self::machine::{QmpCapabilities, QueryStatus, RunState};
+use crate::error::QmpError;
 
 /// Longest line taken. The longest answer that we ask for has under 10 KiB (`query-qmp-schema`
 /// would have 200 KiB). Lower would cut such; higher lets a QEMU gone mad take that much of our
@@ -36,47 +37,6 @@ const REQUESTS_MAX: usize = 16;
 
 /// Most events that wait to be taken; then reading pauses, so that QEMU waits, not our memory.
 const EVENTS_MAX: usize = 256;
-
-/// Why QEMU did not do what it was told.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum QmpError {
-    /// Nobody listens.
-    #[error("could not connect to {path}: {reason}")]
-    Connect {
-        /// The socket.
-        path: PathBuf,
-        /// What the system says.
-        reason: String,
-    },
-    /// The answer did not come in time.
-    #[error("no answer to {what} in {timeout:?}")]
-    TimedOut {
-        /// What was awaited.
-        what: String,
-        /// For how long.
-        timeout: Duration,
-    },
-    /// QEMU refused.
-    #[error("qemu says {class}: {description}")]
-    Refused {
-        /// Its class of error.
-        class: String,
-        /// Its words.
-        description: String,
-    },
-    /// QEMU said something that is not the protocol.
-    #[error("not valid QMP: {reason}")]
-    Garbage {
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The connection has ended.
-    #[error("connection to the monitor ended: {reason}")]
-    Closed {
-        /// How.
-        reason: String,
-    },
-}
 
 /// Something that happened in QEMU.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,11 +18,12 @@ use tokio::time::Instant;
 use super::driver::{Driver, Seen, Sent};
 use super::migration::Arrival;
 use super::record::{self, Guest, Phase};
-use super::{LOOK_PAUSE, ManagedConfig, on_path};
+use super::{LOOK_PAUSE, ManagedConfig};
+use crate::blocking::on_path;
 use crate::console::ConsoleHub;
 use crate::contract::epoch::ENDED_KEPT;
 use crate::contract::{Device, EVENTS_KEPT, GuestChange, HvEvent, StoppedBy};
-use crate::error::{HvError, invalid};
+use crate::error::{HvError, invalid, invalid_parameter};
 use crate::shutdown_timeout::{Left, Patience};
 
 /// Pause between two looks at all guests: so late is the end or reboot of one noticed at most.
@@ -206,7 +207,7 @@ impl Core {
         if spec.hvparams.kind() != kind {
             return Err(invalid("hypervisor", spec.hvparams.kind(), kind.as_str()));
         }
-        spec.hvparams.check(spec.vcpus).map_err(crate::kvm::refused)?;
+        spec.hvparams.check(spec.vcpus).map_err(invalid_parameter)?;
         self.driver.version().await?;
         self.driver.validate(spec).await
     }
@@ -222,7 +223,7 @@ impl Core {
             return Err(invalid("number of disks", devices.len(), &spec.disks.len().to_string()));
         }
         self.validate(spec).await?;
-        self.driver.kind().check_disks(devices.len()).map_err(crate::kvm::refused)?;
+        self.driver.kind().check_disks(devices.len()).map_err(invalid_parameter)?;
         let path = |device: &Device| match device {
             Device::Path(path) => Ok(path.clone()),
             Device::Rbd(_) => Err(invalid("access", "userspace", "kernelspace, except under kvm")),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use driver::{Abilities, Driver, Mover, Pump, Seen, Sent, pump_terminal};
-use gantry_host::{Command, CommandRunner, Output, Pool, RealRunner, run_blocking};
+use gantry_host::{Command, CommandRunner, Output, RealRunner};
 pub use hypervisor::Managed;
 pub(crate) use record::Guest;
 
@@ -65,16 +65,6 @@ impl ManagedConfig {
         }
         Ok(())
     }
-}
-
-/// Does blocking work on a path.
-pub(crate) async fn on_path<T: Send + 'static>(
-    attempt: &'static str,
-    path: PathBuf,
-    work: impl FnOnce(&std::path::Path) -> std::io::Result<T> + Send + 'static,
-) -> Result<T, HvError> {
-    let work = move || work(&path).map_err(|source| HvError::Io { attempt, path, source });
-    run_blocking(&Pool, work).await.map_err(|source| HvError::NoThread { source })?
 }
 
 /// Looks until `look` finds something; nothing once `time` is over.

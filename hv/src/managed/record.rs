@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::on_path;
+use crate::blocking::on_path;
 use crate::error::HvError;
 
 const RECORD: &str = "record";

@@ -12,8 +12,8 @@ use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::config::{GuestSpec, Nic, NicMode, Vlans};
 
 pub(crate) use self::bridged::tag_uplinks;
+use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
-use crate::managed::on_path;
 
 /// Places of iproute2.
 pub(crate) const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin/ip"];

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
 use gantry_model::config::{GuestSpec, Nic};
 
-use super::{link_of, on_path, refused};
+use super::{link_of, refused};
+use crate::blocking::on_path;
 use crate::error::{HvError, invalid};
 
 /// The node answers for the guest's gateway and neighbours, without the usual random delay.

@@ -21,11 +21,10 @@ use tokio::sync::OnceCell;
 use super::config::{self, Plan, text};
 use super::nic_files;
 use super::xl::{self, Domain, Info};
+use crate::blocking::on_path;
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
-use crate::managed::{
-    Abilities, Driver, Guest, ManagedConfig, Pump, Seen, on_path, pump_terminal, until,
-};
+use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Pump, Seen, pump_terminal, until};
 use crate::nic::{Wiring, program, refuse_vlans};
 use crate::resources::{KernelView, Resources};
 

@@ -19,9 +19,10 @@ use tokio::net::UnixStream;
 use super::config::{is_pv, text};
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::Image;
+use crate::blocking::on_path;
 use crate::contract::migration::{Departure, Progress};
 use crate::error::{HvError, invalid};
-use crate::managed::{Guest, Mover, SHELL, Sent, on_path};
+use crate::managed::{Guest, Mover, SHELL, Sent};
 use crate::shutdown_timeout::Left;
 
 /// What `xl migrate` expects before it sends.

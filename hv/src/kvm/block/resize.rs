@@ -6,14 +6,14 @@ use futures_util::future::BoxFuture;
 use gantry_model::config::Volume;
 
 use crate::contract::capabilities::DiskResize;
-use crate::error::HvError;
+use crate::error::{HvError, QmpError};
 use crate::kvm::block::mirror::node_of;
 use crate::kvm::cmdline::firmware::is_store;
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::QmpCommand;
 use crate::kvm::qmp::block::{BlockDeviceInfo, BlockResize, QueryNamedBlockNodes};
-use crate::kvm::qmp::{QmpCommand, QmpError};
 
 impl DiskResize for KvmHypervisor {
     fn resize_disk<'a>(

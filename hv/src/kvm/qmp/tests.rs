@@ -1,5 +1,7 @@
 //! The client against servers that speak the protocol well, badly, or not at all.
 
+use std::path::PathBuf;
+
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixListener;
 

@@ -1,0 +1,17 @@
+//! Runs work on files on a thread that may block.
+
+use std::path::{Path, PathBuf};
+
+use gantry_host::{Pool, run_blocking};
+
+use crate::error::HvError;
+
+/// Does blocking work on a path.
+pub(crate) async fn on_path<T: Send + 'static>(
+    attempt: &'static str,
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+) -> Result<T, HvError> {
+    let work = move || work(&path).map_err(|source| HvError::Io { attempt, path, source });
+    run_blocking(&Pool, work).await.map_err(|source| HvError::NoThread { source })?
+}
