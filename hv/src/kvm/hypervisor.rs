@@ -263,11 +263,11 @@ impl KvmHypervisor {
         let mut report = attached.report(state);
         // The guest itself says how much it has given up, and may take back all that it was not
         // asked for.
-        let allowed = super::cmdline::memory::allowed(&attached.record().spec);
+        let allowed = super::lifecycle::memory::allowed(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
             _ if is_silent || allowed == report.memory => report.memory,
-            _ => super::cmdline::memory::used(attached)
+            _ => super::lifecycle::memory::used(attached)
                 .await
                 .map_or(report.memory, |it| it.max(allowed)),
         };

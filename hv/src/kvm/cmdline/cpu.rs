@@ -1,22 +1,7 @@
-//! The virtual CPUs of a guest, and more of them while it runs.
-//!
-//! CPUs are added in the order of their numbers. A machine that is started with that many is then
-//! the same, so the target of a migration needs to know nothing else.
+//! The model and the topology of the virtual CPUs of a guest.
 
-use futures_util::future::BoxFuture;
 use gantry_model::config::GuestSpec;
-use gantry_model::ids::InstanceUuid;
 use gantry_model::params::KvmParams;
-use gantry_model::units::MiB;
-
-use super::{check, kvm_params};
-use crate::contract::capabilities::Enlarge;
-use crate::error::HvError;
-use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::watch::Attached;
-use crate::kvm::qmp::machine::{
-    DeviceAdd, HotpluggableCpu, Properties, Property, QueryHotpluggableCpus,
-};
 
 /// The levels of the x86-64 psABI, each with what it adds to the one before. They suit AMD and
 /// Intel alike. AES, PCLMULQDQ and XSAVEOPT are not part of them, but every server of such a level
@@ -91,52 +76,4 @@ pub(crate) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
         smp.push_str(&format!(",{what}={number}"));
     }
     smp
-}
-
-/// The places for CPUs, lowest first. Those in use have a `qom-path`.
-async fn places(guest: &Attached) -> Result<Vec<HotpluggableCpu>, HvError> {
-    let mut all = guest.execute(QueryHotpluggableCpus).await?;
-    let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
-    all.sort_by_key(|place| levels.map(|level| place.props.get(level).copied()));
-    Ok(all)
-}
-
-fn is_free(place: &HotpluggableCpu) -> bool {
-    place.qom_path.is_none()
-}
-
-async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
-    let spec = &guest.record().spec;
-    let (has, most) = (spec.vcpus, most(spec, kvm_params(spec)?));
-    if !(has..=most).contains(&total) {
-        let why =
-            format!("to {total} CPUs: the guest has {has}, and was started with room for {most}");
-        return Err(HvError::NoHotplug { why });
-    }
-    check(&GuestSpec { vcpus: total, ..spec.clone() })?;
-    crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
-    for (index, place) in (0..total).zip(places(guest).await?).filter(|(_, place)| is_free(place)) {
-        let mut device: Properties =
-            place.props.into_iter().map(|(name, id)| (name, Property::Number(id))).collect();
-        device.insert("driver".to_owned(), Property::Text(place.driver));
-        device.insert("id".to_owned(), Property::Text(format!("cpu{index}")));
-        guest.execute(DeviceAdd(device)).await?;
-    }
-    Ok(())
-}
-
-impl Enlarge for KvmHypervisor {
-    fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.on_guest(instance, async move |guest| {
-            let added = add(guest, total).await;
-            // Also after a failure, which may have added some.
-            let n_used = places(guest).await?.iter().filter(|place| !is_free(place)).count();
-            let vcpus = u32::try_from(n_used).unwrap_or(total);
-            added.and(self.remember(guest, |record| record.spec.vcpus = vcpus).await)
-        }))
-    }
-
-    fn add_memory(&self, instance: InstanceUuid, total: MiB) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.on_guest(instance, async move |guest| self.add_dimm(guest, total).await))
-    }
 }

@@ -1,7 +1,9 @@
 //! Starts, watches, changes and stops QEMU processes.
 
+pub(crate) mod display;
 pub(crate) mod hotplug;
 pub(crate) mod machine_check;
+pub(crate) mod memory;
 pub(crate) mod pinning;
 pub(crate) mod probe;
 pub(crate) mod recover;
@@ -10,4 +12,5 @@ pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod taps;
 pub(crate) mod tpm;
+pub(crate) mod vcpus;
 pub(crate) mod watch;

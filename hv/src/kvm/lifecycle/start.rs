@@ -212,7 +212,7 @@ impl KvmHypervisor {
         }
         // The balloon of an incoming guest arrives with it.
         if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
-            crate::kvm::cmdline::memory::aim_at(&attached, memory).await?;
+            super::memory::aim_at(&attached, memory).await?;
         }
         self.pin(&attached, params).await?;
         Ok(attached)

@@ -367,7 +367,7 @@ impl Watcher {
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor
         {
-            tokio::spawn(crate::kvm::cmdline::display::use_up_ticket(monitor, protocol));
+            tokio::spawn(super::display::use_up_ticket(monitor, protocol));
         }
     }
 

@@ -1,0 +1,108 @@
+//! Finds the address of a guest's display, sets its passwords and opens it for viewers.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::run_blocking;
+use gantry_model::config::GuestSpec;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{DisplayTicket, OpenedDisplay};
+use gantry_model::params::KvmParams;
+use gantry_model::units::Millis;
+use uuid::Uuid;
+
+use super::watch::Attached;
+use crate::contract::capabilities::GraphicalConsole;
+use crate::error::HvError;
+use crate::kvm::cmdline::display::{Display, Wanted, server, wanted};
+use crate::kvm::cmdline::host_paths::display_password;
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
+use crate::kvm::qmp::QmpClient;
+use crate::kvm::qmp::machine::{DisplayProtocol, ExpirePassword, SetPassword};
+
+/// How long a one-time password is valid. Lower is too short to start a viewer and type it; higher
+/// gives more time to guess it.
+const TICKET_TIME: Duration = Duration::from_secs(60);
+
+/// The characters of such a password: 32, without those that look alike.
+const TICKET_LETTERS: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
+
+/// Ends a one-time password that a viewer has used. A SPICE viewer still needs it for a moment,
+/// because it opens one connection for each channel.
+pub(crate) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
+    let time = if protocol == DisplayProtocol::Vnc { "now" } else { "+5" };
+    let expire = ExpirePassword { protocol, time };
+    if let Err(error) = monitor.execute(expire, None, MONITOR_TIME_MAX).await {
+        tracing::warn!(%error, "a one-time password stays valid until it expires");
+    }
+}
+
+async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
+    let spec = &guest.record().spec;
+    let params = kvm_params(spec)?;
+    let ticket = match params.one_time_password && params.has_display() {
+        true => Some(ticket(guest, server(params).0).await?),
+        false => None,
+    };
+    Ok(OpenedDisplay {
+        hvparams: spec.hvparams.clone(),
+        port: spec.network_port,
+        ticket,
+        private_socket: (!params.has_display()).then_some(private_socket),
+    })
+}
+
+async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTicket, HvError> {
+    // VNC ignores everything after eight letters. The low bits of these bytes are all random.
+    let random = Uuid::new_v4().into_bytes();
+    let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
+    let password: String = random[8..].iter().map(letter).collect();
+
+    // First, so that a crash cannot leave a password that is valid for ever.
+    guest.execute(ExpirePassword { protocol, time: "now" }).await?;
+    guest.execute(SetPassword { protocol, password: &password }).await?;
+    let time = format!("+{}", TICKET_TIME.as_secs());
+    guest.execute(ExpirePassword { protocol, time: &time }).await?;
+    guest.note_ticket();
+    Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
+}
+
+impl KvmHypervisor {
+    /// Where the display of a guest will be.
+    pub(crate) async fn place_of_display(
+        &self,
+        spec: &GuestSpec,
+        params: &KvmParams,
+    ) -> Result<Display, HvError> {
+        match wanted(params, spec.name.as_str(), spec.network_port)? {
+            Wanted::Known(Display::None) => Ok(Display::Socket(self.dir(spec.instance).display())),
+            Wanted::Known(display) => Ok(display),
+            Wanted::Interface(interface, port) => {
+                let (field, version) = (server(params).1, params.spice_ip_version);
+                Ok(Display::Tcp(self.taps().address_of(field, interface, version).await?, port))
+            }
+        }
+    }
+
+    /// Through the monitor, because a command line is read by everybody on the node.
+    pub(crate) async fn set_password(
+        &self,
+        guest: &Attached,
+        params: &KvmParams,
+    ) -> Result<(), HvError> {
+        let (protocol, params) = (server(params).0, params.clone());
+        let read = run_blocking(&*self.config.blocking, move || display_password(&params));
+        let password = read.await.map_err(|source| HvError::NoThread { source })??;
+        let Some(password) = password else { return Ok(()) };
+        guest.execute(SetPassword { protocol, password: &password }).await
+    }
+}
+
+impl GraphicalConsole for KvmHypervisor {
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
+        let socket = self.dir(instance).display();
+        Box::pin(self.on_guest(instance, async move |guest: &Attached| open(guest, socket).await))
+    }
+}

@@ -1,0 +1,162 @@
+//! Changes the memory of a running guest with the balloon and with hotplug (rows H141, H165).
+//!
+//! Both need the guest's cooperation, so a report has the larger of what was asked for and what the
+//! guest says.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::config::GuestSpec;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::units::MiB;
+use tokio::time::Instant;
+
+use super::hotplug::present;
+use super::watch::Attached;
+use crate::contract::capabilities::Balloon;
+use crate::error::{HvError, invalid};
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::cmdline::memory::{DIMMS_MAX, dimm};
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::qmp::machine::{DeviceAdd, ObjectAdd, ObjectDel, QueryBalloon};
+
+/// Linux only uses added memory in whole blocks of this size, and often of 2 GiB on large guests.
+const DIMM_UNIT: MiB = MiB(128);
+
+/// How long a guest may take without following its balloon any further. Lower gives up on one that
+/// has to swap first; higher keeps the job's locks for one without a driver.
+const STALLED_MAX: Duration = Duration::from_secs(15);
+
+/// The same for the whole change, because a guest could give up one page at a time.
+const BALLOON_TIME_MAX: Duration = Duration::from_secs(100);
+
+/// How often QEMU is asked meanwhile.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The memory that the guest has not given to its balloon.
+pub(crate) async fn used(guest: &Attached) -> Result<MiB, HvError> {
+    Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
+}
+
+/// The memory that the guest was told to use.
+pub(crate) fn allowed(spec: &GuestSpec) -> MiB {
+    spec.balloon.unwrap_or(spec.memory).min(spec.memory)
+}
+
+/// Asks the guest to use this much.
+pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
+    guest.execute(crate::kvm::qmp::machine::Balloon { value: memory.bytes() }).await
+}
+
+/// The guest with one more module.
+fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
+    let (most, more) =
+        (MiB(kvm_params(spec)?.max_memory.into()), total.0.saturating_sub(spec.memory.0));
+    let why = match () {
+        () if more == 0 => format!("to {total}: the guest has {}", spec.memory),
+        () if total > most => format!("to {total}: the guest was started with max_memory {most}"),
+        () if !more.is_multiple_of(DIMM_UNIT.0) => {
+            format!("for {}: memory comes in units of {DIMM_UNIT}", MiB(more))
+        }
+        () if spec.dimms.len() >= DIMMS_MAX => format!("more than {DIMMS_MAX} times for memory"),
+        () => {
+            let dimms = spec.dimms.iter().copied().chain([MiB(more)]).collect();
+            // The balloon keeps its size.
+            let balloon = spec.balloon.map(|memory| MiB(memory.0 + more));
+            return Ok(GuestSpec { memory: total, dimms, balloon, ..spec.clone() });
+        }
+    };
+    Err(HvError::NoHotplug { why })
+}
+
+impl KvmHypervisor {
+    /// The record names a module before QEMU gets it. If a crash came in between, a repetition
+    /// adds it.
+    pub(crate) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
+        if guest.record().spec.memory != total {
+            crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
+            self.forget_missing_dimm(guest).await?;
+            let spec = enlarged(&guest.record().spec, total)?;
+            self.remember(guest, |record| record.spec = spec).await?;
+        }
+        let record = guest.record();
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
+        // QEMU refuses if an earlier attempt has not left one.
+        let _missing = guest.execute(ObjectDel { id: &backend.id }).await;
+        let add = async {
+            guest.execute_slow(ObjectAdd(backend)).await?;
+            guest.execute_slow(DeviceAdd(device)).await
+        };
+        let added = add.await;
+        added.and(self.forget_missing_dimm(guest).await)
+    }
+
+    async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        // Another node would not have this block, and refuse the guest.
+        let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
+        self.remember(guest, |record| {
+            record.spec.dimms.truncate(index);
+            record.spec.memory.0 -= size.0;
+            record.spec.balloon = record.spec.balloon.map(|it| MiB(it.0.saturating_sub(size.0)));
+        })
+        .await
+    }
+
+    async fn allow(&self, guest: &Attached, memory: MiB) -> Result<(), HvError> {
+        self.remember(guest, |record| record.spec.balloon = Some(memory)).await?;
+        aim_at(guest, memory).await
+    }
+
+    async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
+        let ask = async |guest: &Attached| {
+            let most = guest.record().spec.memory;
+            if wanted.0 == 0 || wanted > most {
+                let accepted = format!("1 MiB to {most}, which is all that the running guest has");
+                return Err(invalid("memory", wanted, &accepted));
+            }
+            let before = allowed(&guest.record().spec);
+            self.allow(guest, wanted).await?;
+            let has = used(guest).await?;
+            // An attempt that a crash has interrupted has changed the record already.
+            Ok((if before == wanted { has } else { before }, has))
+        };
+        let (before, mut has) = self.on_guest(instance, ask).await?;
+        let (begun, mut moved_at) = (Instant::now(), Instant::now());
+        while has != wanted {
+            if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
+                // Otherwise the guest could still change its size after the job has failed.
+                self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
+                return Err(HvError::NotResized {
+                    has,
+                    wanted,
+                    seconds: begun.elapsed().as_secs(),
+                });
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+            let now = self.on_guest(instance, used).await?;
+            if now != has {
+                (has, moved_at) = (now, Instant::now());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The last module of the record, if QEMU does not have it.
+async fn missing_dimm(guest: &Attached) -> Result<Option<(usize, MiB)>, HvError> {
+    let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
+    let present = present(guest).await?;
+    Ok(last.filter(|(index, _)| !present.contains(&format!("dimm{index}"))))
+}
+
+impl Balloon for KvmHypervisor {
+    fn set_memory(
+        &self,
+        instance: InstanceUuid,
+        memory: MiB,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.follow_balloon(instance, memory))
+    }
+}
