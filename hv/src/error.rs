@@ -1,6 +1,6 @@
 //! Why a hypervisor could not do what was asked.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{CommandError, ProcessError};
@@ -443,6 +443,15 @@ pub(crate) fn invalid_parameter(error: ParamError) -> HvError {
             invalid("parameter", name, &format!("one of {known}"))
         }
     }
+}
+
+/// Makes the error of a failed `attempt`, which is a verb, on a file.
+pub(crate) fn io_error(
+    attempt: &'static str,
+    path: &Path,
+) -> impl FnOnce(std::io::Error) -> HvError {
+    let path = path.to_owned();
+    move |source| HvError::Io { attempt, path, source }
 }
 
 fn still_runs(asked: bool) -> &'static str {

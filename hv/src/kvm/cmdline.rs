@@ -13,11 +13,32 @@ use gantry_model::params::{
 };
 use memory::with_memory;
 use netdev::{Cable, with_nics};
+use serde::{Deserialize, Serialize};
 
 pub(super) use crate::error::invalid;
 use crate::error::{HvError, invalid_parameter};
-use crate::kvm::lifecycle::probe::Accelerator;
-use crate::kvm::lifecycle::run_dir::RunDir;
+use crate::kvm::run_dir::RunDir;
+
+/// How a guest executes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Accelerator {
+    /// By the processor.
+    Kvm,
+    /// Emulated.
+    Tcg,
+}
+
+impl Accelerator {
+    /// QEMU's word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Kvm => "kvm",
+            Self::Tcg => "tcg",
+        }
+    }
+}
 
 /// An attached disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,7 +179,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         command = command.env("TZ", ":/etc/localtime");
     }
     command = with_firmware(with_memory(command, plan), plan);
-    command = super::lifecycle::tpm::with_tpm(command, params, dir);
+    command = tpm::with_tpm(command, params, dir);
     command = with_display(boot(command, params), plan);
     command = with_nics(with_devices(command, plan), plan);
     if params.use_guest_agent {
@@ -222,3 +243,4 @@ pub(crate) mod netdev;
 pub(crate) mod shell_words;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tpm;

@@ -23,11 +23,12 @@ use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::lifecycle::probe::{AcceleratorChoice, Probed, Program, probe, version};
-use crate::kvm::lifecycle::run_dir::{ResetRecord, RunDir, io_error};
+use crate::kvm::lifecycle::records::ResetRecord;
 use crate::kvm::lifecycle::taps;
 use crate::kvm::lifecycle::watch::{Attached, signal_in};
+use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::Reserved;
 use crate::kvm::sandbox::scope::{GuestScopes, remove_around};
 use crate::nic::Wiring;

@@ -31,11 +31,12 @@ use crate::contract::migration::{
 };
 use crate::error::{HvError, QmpError};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::migration::blockers::{is_same_machine, refuse_lossy};
 use crate::kvm::migration::post_copy::PASSES_MAX;
 use crate::kvm::migration::versions::fitting;
+use crate::kvm::run_dir::RunDir;
 use crate::shutdown_timeout::Left;
 
 /// How long a migration may take in which nothing is sent. Lower gives up where a network or a disk

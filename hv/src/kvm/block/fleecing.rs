@@ -16,10 +16,9 @@ use gantry_model::ids::{DiskUuid, InstanceUuid};
 use super::mirror::node_of;
 use super::resize::virtual_size;
 use crate::contract::fleecing::{OpenViews, ViewRequest, ViewedDisk, Views};
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::close_image;
-use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::block::{
     BlockDeviceInfo, BlockDirtyBitmapAdd, BlockDirtyBitmapMerge, BlockDirtyBitmapRemove,
@@ -29,6 +28,7 @@ use crate::kvm::qmp::blockdev::{
     BlockDriver, Blockdev, CacheOptions, DirtyBitmap, Discard, OnCbwError,
 };
 use crate::kvm::qmp::machine::{QomSet, QueryVersion};
+use crate::kvm::run_dir::RunDir;
 
 /// The bytes for one bit of a mark: 16 MiB of memory for each TiB. With more, small writes would
 /// make backups several times as large as the changes.

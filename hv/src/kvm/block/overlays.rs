@@ -18,17 +18,17 @@ use super::mirror::{end_job, failure, is_in_use, job, node_of};
 use super::resize::virtual_size;
 use crate::contract::migration::Progress;
 use crate::contract::overlays::Overlays;
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::devices::placed_disks;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::lifecycle::hotplug::close_image;
-use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::block::{
     BlockdevAdd, BlockdevCreate, BlockdevMirror, CreateOptions, JobCancel, JobComplete, JobStatus,
     MirrorSyncMode,
 };
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, SocketAddress};
+use crate::kvm::run_dir::RunDir;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
 

@@ -15,8 +15,7 @@ use gantry_model::params::{Firmware, KvmParams};
 
 use super::devices::{disk_node, placed_disks};
 use super::{DiskPath, LaunchPlan, invalid};
-use crate::error::HvError;
-use crate::kvm::lifecycle::run_dir::io_error;
+use crate::error::{HvError, io_error};
 use crate::kvm::qmp::blockdev::Blockdev;
 use crate::kvm::qmp::to_json;
 

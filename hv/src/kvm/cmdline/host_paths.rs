@@ -65,7 +65,7 @@ pub(crate) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         }
     }
     super::firmware::check_installed(params)?;
-    crate::kvm::lifecycle::tpm::check_installed(params)?;
+    super::tpm::check_installed(params)?;
     check_display(params)
 }
 

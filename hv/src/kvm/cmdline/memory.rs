@@ -8,9 +8,8 @@ use gantry_model::config::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::MiB;
 
-use super::{LaunchPlan, cpu, invalid};
+use super::{Accelerator, LaunchPlan, cpu, invalid};
 use crate::error::HvError;
-use crate::kvm::lifecycle::probe::Accelerator;
 use crate::kvm::qmp::machine::{MemoryBackend, MemorySource, NumaPolicy, Properties, Property};
 use crate::kvm::qmp::to_json;
 

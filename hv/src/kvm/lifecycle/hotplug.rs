@@ -14,7 +14,7 @@ use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::run_dir::GuestRecord;
+use super::records::GuestRecord;
 use super::start::disk_path;
 use super::watch::Attached;
 use crate::contract::Device;

@@ -10,9 +10,8 @@ use gantry_model::params::{GraphicsCard, KvmParams};
 
 use crate::error::HvError;
 use crate::kvm::cmdline::cpu::{cpu_type, missing_features, model, smp};
-use crate::kvm::cmdline::machine;
+use crate::kvm::cmdline::{Accelerator, machine};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::probe::Accelerator;
 
 /// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);

@@ -11,12 +11,10 @@ use gantry_host::{
     Command, CommandError, CommandRunner, PathList, ProcessIdentity, find_by_arguments, may_execute,
 };
 use gantry_model::params::KvmParams;
-use serde::{Deserialize, Serialize};
 
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::cpu::{missing_features, probe_model};
-use crate::kvm::cmdline::invalid;
-use crate::kvm::lifecycle::run_dir::io_error;
+use crate::kvm::cmdline::{Accelerator, invalid};
 use crate::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 
 /// How long the tiny guest may take under KVM. It needs 0.2 s where the processor executes it; a
@@ -36,27 +34,6 @@ const PROBE_DISK_BYTES: u64 = 1024 * 1024;
 
 /// Debian's package with the program.
 pub(crate) const QEMU_PACKAGE: &str = "qemu-system-x86";
-
-/// How a guest executes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Accelerator {
-    /// By the processor.
-    Kvm,
-    /// Emulated.
-    Tcg,
-}
-
-impl Accelerator {
-    /// QEMU's word.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Kvm => "kvm",
-            Self::Tcg => "tcg",
-        }
-    }
-}
 
 /// Which accelerator guests get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

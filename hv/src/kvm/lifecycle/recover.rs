@@ -8,8 +8,8 @@ use crate::contract::GuestIntent;
 use crate::contract::epoch::{other_epoch, unknown, without_guest};
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::run_dir::RunDir;
 use crate::kvm::qmp::machine::RunState;
+use crate::kvm::run_dir::RunDir;
 
 impl KvmHypervisor {
     pub(crate) async fn recover_intent(&self, intent: GuestIntent<'_>) -> Recovery {

@@ -11,19 +11,20 @@ use tokio::net::UnixStream;
 use uuid::Uuid;
 
 use crate::contract::{Device, Started};
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::display::{Display, warn_if_open};
 use crate::kvm::cmdline::firmware::prepare_store;
 use crate::kvm::cmdline::host_paths::check_places;
 use crate::kvm::cmdline::netdev::Cable;
-use crate::kvm::cmdline::{DiskPath, LaunchPlan, check, command, invalid, kvm_params};
+use crate::kvm::cmdline::{Accelerator, DiskPath, LaunchPlan, check, command, invalid, kvm_params};
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
-use crate::kvm::lifecycle::probe::{Accelerator, Probed, QEMU_PACKAGE};
-use crate::kvm::lifecycle::run_dir::{GuestRecord, MARK, RunDir, io_error};
+use crate::kvm::lifecycle::probe::{Probed, QEMU_PACKAGE};
+use crate::kvm::lifecycle::records::{GuestRecord, MARK};
 use crate::kvm::lifecycle::taps::Cables;
 use crate::kvm::lifecycle::watch::{Attached, Monitor};
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::qmp::machine::{Cont, RunState};
+use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::RunAs;
 
 /// How long QEMU may take to daemonize. It needs 50 ms; with much memory to reserve on a busy node,

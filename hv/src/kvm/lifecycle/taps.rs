@@ -14,7 +14,7 @@ use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 
-use super::run_dir::GuestRecord;
+use super::records::GuestRecord;
 use crate::error::HvError;
 use crate::kvm::cmdline::invalid;
 use crate::kvm::cmdline::netdev::{Cable, n_queues, tap_name};

@@ -4,24 +4,21 @@
 //! swtpm truncates a regular file to the size of its state, so it gets a file as a loop device.
 
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use gantry_host::{
-    Blocking, Command, ProcessIdentity, accounts, find_by_arguments, was_started_with,
-};
+use gantry_host::{Blocking, Command, ProcessIdentity, find_by_arguments, was_started_with};
 use gantry_model::config::{FirmwareDisk, GuestSpec};
 use gantry_model::ids::DiskUuid;
-use gantry_model::params::KvmParams;
 
-use super::run_dir::{GuestRecord, MARK, RunDir, io_error};
-use crate::error::HvError;
+use super::records::{GuestRecord, MARK};
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::firmware::path_of;
-use crate::kvm::cmdline::{DiskPath, escaped, invalid, kvm_params};
+use crate::kvm::cmdline::tpm::SWTPM;
+use crate::kvm::cmdline::{DiskPath, kvm_params};
 use crate::kvm::hypervisor::{KvmHypervisor, on_disk};
+use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::fd_passing::copy_device;
-
-const SWTPM: &str = "/usr/bin/swtpm";
 
 /// How long swtpm may take to start or to be gone. It needs 50 ms.
 const TIME_MAX: Duration = Duration::from_secs(30);
@@ -37,36 +34,9 @@ exec 3<"$loop"; losetup --detach "$loop"
 cp -R "$loop" "$0/state"; chown --reference="$0" "$0/state"; chmod 600 "$0/state"
 shift; exec 4<"$0" "$@""#;
 
-/// The socket that QEMU connects to.
-fn control(dir: &RunDir) -> PathBuf {
-    dir.tpm().join("c")
-}
-
 /// The argument by which the swtpm of a guest is found.
 fn log_argument(record: &GuestRecord) -> String {
     format!("file=/proc/self/fd/4/{}.log", record.spec.instance)
-}
-
-pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
-    match params.tpm {
-        true if accounts::own_uid() != 0 => {
-            Err(invalid("tpm", "true", "false, because the daemon does not run as root"))
-        }
-        true if !Path::new(SWTPM).exists() => {
-            Err(HvError::ProgramMissing { program: SWTPM.into(), package: "swtpm" })
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Adds the device.
-pub(crate) fn with_tpm(command: Command, params: &KvmParams, dir: &RunDir) -> Command {
-    if !params.tpm {
-        return command;
-    }
-    let socket = format!("socket,id=tpm0,path={}", escaped(&control(dir).to_string_lossy()));
-    let device = ["-tpmdev", "emulator,id=tpm,chardev=tpm0", "-device", "tpm-tis,tpmdev=tpm"];
-    command.args(["-chardev", &socket]).args(device)
 }
 
 /// QEMU does not write to the disk of the TPM, so it cannot keep a copy of it current.

@@ -19,11 +19,12 @@ use crate::contract::{GuestChange, HvEvent};
 use crate::error::{HvError, QmpError};
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
-use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::migration::post_copy;
 use crate::kvm::qmp::block::{BlockDeviceInfo, QueryNamedBlockNodes};
 use crate::kvm::qmp::machine::{AddFd, DisplayProtocol, Getfd, RunState};
 use crate::kvm::qmp::{QmpClient, QmpCommand, QmpEvent};
+use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::scope::remove_around;
 use crate::nic::Wiring;
 

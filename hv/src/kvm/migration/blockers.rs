@@ -8,10 +8,10 @@ use gantry_model::params::KvmParams;
 use crate::error::HvError;
 use crate::kvm::cmdline::display::Display;
 use crate::kvm::cmdline::netdev::Cable;
-use crate::kvm::cmdline::{DiskPath, LaunchPlan, command, kvm_params};
-use crate::kvm::lifecycle::probe::Accelerator;
-use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::cmdline::{Accelerator, DiskPath, LaunchPlan, command, kvm_params};
+use crate::kvm::lifecycle::records::GuestRecord;
 use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::run_dir::RunDir;
 
 /// Whether QEMU would be told to make the same machine. What only concerns the node may differ: how
 /// it reads disks and shows displays, and as whom QEMU runs.

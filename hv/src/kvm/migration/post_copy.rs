@@ -13,10 +13,9 @@ use tokio::time::Instant;
 
 use super::{CONNECTION, LOOK_PAUSE, settle};
 use crate::contract::migration::{Departure, Passage, PostCopy};
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::kvm_params;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::run_dir::io_error;
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::migration::{
     Capability, CapabilityStatus, Migrate, MigratePause, MigrateRecover, MigrateSetCapabilities,

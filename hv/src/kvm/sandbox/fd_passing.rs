@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{Mode, SFlag, mknod};
 
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
 use crate::kvm::lifecycle::watch::Attached;
 use crate::kvm::qmp::QmpCommand;
 use crate::kvm::qmp::block::BlockdevAdd;
 use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev};
 use crate::kvm::qmp::machine::{NetdevAdd, Properties, RemoveFd};
+use crate::kvm::run_dir::RunDir;
 
 /// What QEMU opens for a new tap.
 const NETWORK_DEVICES: [&str; 2] = ["dev/net/tun", "dev/vhost-net"];

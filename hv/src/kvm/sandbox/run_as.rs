@@ -19,10 +19,10 @@ use gantry_model::params::{KvmParams, SecurityModel, is_url};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::cmdline::{escaped, invalid};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
+use crate::kvm::run_dir::RunDir;
 
 /// From this version on the user and the directory are properties of `-run-with`.
 const RUN_WITH_SINCE: (u32, u32) = (9, 1);

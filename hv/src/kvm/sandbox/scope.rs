@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use gantry_host::{Blocking, Cgroup, Command};
 use nix::unistd::{AccessFlags, access};
 
-use crate::error::HvError;
+use crate::error::{HvError, io_error};
 use crate::kvm::hypervisor::on_disk;
-use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir, io_error};
+use crate::kvm::lifecycle::records::GuestRecord;
+use crate::kvm::run_dir::RunDir;
 
 /// Without systemd, the cgroups of all guests are below this one.
 const CGROUPS: &str = "gantry-kvm";

@@ -1,18 +1,8 @@
 //! What is kept on disk of a running guest, so that a later daemon finds it.
 //!
-//! ```text
-//! <base>/run/kvm/<instance uuid>/   mode 0700: its sockets control the guest
-//!   spec      the start: written before QEMU runs
-//!   process   QEMU's identity: written before the guest's first instruction
-//!   reset     the last reset: written before QEMU is told, and again when it has done it
-//!   ended     written when the guest is gone; it stays until the next start
-//!   console   its last output; written and kept like `ended`
-//!   root      the empty root directory of an isolated QEMU
-//!   pid log qmp serial qga in nbd  QEMU's own
-//! ```
-//!
-//! So `spec` alone means: whatever runs here has not executed anything and may be taken back. These
-//! functions block; [`crate::kvm::hypervisor`] calls them on the blocking pool.
+//! The files are in its [`RunDir`]. `spec` alone means: whatever runs here has not executed
+//! anything and may be taken back. These functions block; [`crate::kvm::hypervisor`] calls them on
+//! the blocking pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File};
@@ -30,13 +20,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::error::HvError;
-use crate::kvm::cmdline::kvm_params;
-use crate::kvm::lifecycle::probe::Accelerator;
+use crate::error::{HvError, io_error};
+use crate::kvm::cmdline::{Accelerator, kvm_params};
+use crate::kvm::run_dir::RunDir;
 use crate::kvm::sandbox::run_as::Isolation;
-
-/// Longest path of a unix socket: `sun_path` has 108 bytes, the last is zero (unix(7)).
-const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Most that an error repeats of QEMU's log.
 const LOG_TAIL_BYTES: u64 = 2048;
@@ -125,128 +112,22 @@ pub(crate) struct ResetRecord {
     pub(crate) done: bool,
 }
 
-/// The directory of one guest.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RunDir {
-    instance: InstanceUuid,
-    path: PathBuf,
-}
-
 impl RunDir {
-    /// Of this guest under `base`; nothing is made.
-    #[must_use]
-    pub fn new(base: &Path, instance: InstanceUuid) -> Self {
-        Self { instance, path: root(base).join(instance.to_string()) }
-    }
-
-    /// Of all guests that have one under `base`, by instance.
-    pub(crate) fn all(base: &Path) -> Result<Vec<Self>, HvError> {
-        let root = root(base);
-        let entries = match std::fs::read_dir(&root) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(source) => return Err(io_error("list", &root)(source)),
-        };
-        let mut dirs = Vec::new();
-        for entry in entries {
-            let name = entry.map_err(io_error("list", &root))?.file_name();
-            if let Some(instance) = name.to_str().and_then(|name| name.parse().ok()) {
-                dirs.push(Self::new(base, instance));
-            }
-        }
-        dirs.sort_by_key(|dir| dir.instance);
-        Ok(dirs)
-    }
-
-    /// Whose it is.
-    #[must_use]
-    pub fn instance(&self) -> InstanceUuid {
-        self.instance
-    }
-
-    /// The directory.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Socket of the monitor.
-    #[must_use]
-    pub fn qmp(&self) -> PathBuf {
-        self.path.join("qmp")
-    }
-
-    /// Socket of the serial console.
-    #[must_use]
-    pub fn serial(&self) -> PathBuf {
-        self.path.join("serial")
-    }
-
-    /// Socket of the agent in the guest.
-    #[must_use]
-    pub fn guest_agent(&self) -> PathBuf {
-        self.path.join("qga")
-    }
-
-    /// The socket of its VNC server, unless its parameters name another place.
-    #[must_use]
-    pub fn display(&self) -> PathBuf {
-        self.path().join("vnc")
-    }
-
-    /// Socket that takes the memory of a guest on another node.
-    #[must_use]
-    pub fn incoming(&self) -> PathBuf {
-        self.path.join("in")
-    }
-
-    /// QEMU's pid file.
-    #[must_use]
-    pub fn pid(&self) -> PathBuf {
-        self.path.join("pid")
-    }
-
-    /// QEMU's log.
-    #[must_use]
-    pub fn log(&self) -> PathBuf {
-        self.path.join("log")
-    }
-
-    /// The last output of a guest that has ended.
-    pub(crate) fn console(&self) -> PathBuf {
-        self.path.join("console")
-    }
-
-    /// The socket through which another node writes to the disks of an incoming guest.
-    pub(crate) fn exports(&self) -> PathBuf {
-        self.path.join("nbd")
-    }
-
-    /// The root directory of an isolated QEMU. Only root can write to it.
-    pub(crate) fn jail(&self) -> PathBuf {
-        self.path.join("root")
-    }
-
-    /// The directory of the guest's TPM, which belongs to the guest's user.
-    pub(crate) fn tpm(&self) -> PathBuf {
-        self.path.join("tpm")
-    }
-
     /// Removes the devices that QEMU was lent.
     pub(crate) fn empty_jail(&self) -> Result<(), HvError> {
         remove_all(&self.jail().join("dev"))
     }
 
     fn spec(&self) -> PathBuf {
-        self.path.join("spec")
+        self.path().join("spec")
     }
 
     fn process(&self) -> PathBuf {
-        self.path.join("process")
+        self.path().join("process")
     }
 
     fn reset_path(&self) -> PathBuf {
-        self.path.join("reset")
+        self.path().join("reset")
     }
 
     /// The last reset that had a mark.
@@ -260,37 +141,18 @@ impl RunDir {
     }
 
     fn ended_path(&self) -> PathBuf {
-        self.path.join("ended")
-    }
-
-    /// Whether its sockets can have the paths that they would have.
-    ///
-    /// # Errors
-    /// When one is longer than a socket address.
-    pub fn check_socket_paths(&self) -> Result<(), HvError> {
-        for path in [self.qmp(), self.serial()] {
-            let bytes = path.as_os_str().len();
-            if bytes > SOCKET_PATH_BYTES_MAX {
-                return Err(HvError::SocketPathTooLong { path, bytes, max: SOCKET_PATH_BYTES_MAX });
-            }
-        }
-        Ok(())
-    }
-
-    /// The CD for cloud-init.
-    pub(crate) fn seed(&self) -> PathBuf {
-        self.path.join("seed")
+        self.path().join("ended")
     }
 
     /// Begins a start: what an earlier one left goes, the record is on disk when this returns.
     pub(crate) fn begin(&self, record: &GuestRecord) -> Result<(), HvError> {
-        if let Some(parent) = self.path.parent() {
+        if let Some(parent) = self.path().parent() {
             durable::create_dir(parent).map_err(io_error("create", parent))?;
         }
-        match DirBuilder::new().mode(0o700).create(&self.path) {
-            Ok(()) => durable::sync_parent(&self.path).map_err(io_error("flush", &self.path))?,
+        match DirBuilder::new().mode(0o700).create(self.path()) {
+            Ok(()) => durable::sync_parent(self.path()).map_err(io_error("flush", self.path()))?,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(source) => return Err(io_error("create", &self.path)(source)),
+            Err(source) => return Err(io_error("create", self.path())(source)),
         }
         // Its end is forgotten last: until the new record is there, the old start counts.
         self.remove_volatile()?;
@@ -366,10 +228,11 @@ impl RunDir {
     /// All guests beside this one that have a process, whether or not they have a directory.
     pub(crate) fn all_at_work(&self) -> Result<BTreeSet<InstanceUuid>, HvError> {
         let failed =
-            |source| HvError::Process { attempt: "look for", instance: self.instance, source };
+            |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
         let instance = |pid_file: &String| {
             let dir = Path::new(pid_file).parent()?;
-            (dir.parent() == self.path.parent()).then(|| dir.file_name()?.to_str()?.parse().ok())?
+            (dir.parent() == self.path().parent())
+                .then(|| dir.file_name()?.to_str()?.parse().ok())?
         };
         let pid_files = values_of_argument("-pidfile").map_err(failed)?;
         Ok(pid_files.iter().filter_map(instance).collect())
@@ -379,7 +242,7 @@ impl RunDir {
     /// line, where a crash came before the record. While QEMU daemonizes itself it is several.
     pub(crate) fn locate(&self) -> Result<Vec<ProcessIdentity>, HvError> {
         let failed =
-            |source| HvError::Process { attempt: "look for", instance: self.instance, source };
+            |source| HvError::Process { attempt: "look for", instance: self.instance(), source };
         let recorded: Option<ProcessIdentity> = self.read(&self.process())?;
         if let Some(process) = recorded
             && process.is_alive().map_err(failed)?
@@ -431,7 +294,7 @@ impl RunDir {
 
     /// Removes all of it.
     pub(crate) fn remove(&self) -> Result<(), HvError> {
-        remove_all(&self.path)
+        remove_all(self.path())
     }
 
     /// Not flushed: the end on record outranks these files, and the next start removes them again.
@@ -475,13 +338,4 @@ fn unless_missing(removed: io::Result<()>, path: &Path) -> Result<(), HvError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(io_error("remove", path)),
     }
-}
-
-fn root(base: &Path) -> PathBuf {
-    base.join("run").join("kvm")
-}
-
-pub(crate) fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> HvError {
-    let path = path.to_owned();
-    move |source| HvError::Io { attempt, path, source }
 }

@@ -1,0 +1,40 @@
+//! The TPM device of a guest, which QEMU connects to swtpm.
+
+use std::path::{Path, PathBuf};
+
+use gantry_host::{Command, accounts};
+use gantry_model::params::KvmParams;
+
+use super::{escaped, invalid};
+use crate::error::HvError;
+use crate::kvm::run_dir::RunDir;
+
+/// The emulator.
+pub(crate) const SWTPM: &str = "/usr/bin/swtpm";
+
+/// The socket that QEMU connects to.
+fn control(dir: &RunDir) -> PathBuf {
+    dir.tpm().join("c")
+}
+
+pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
+    match params.tpm {
+        true if accounts::own_uid() != 0 => {
+            Err(invalid("tpm", "true", "false, because the daemon does not run as root"))
+        }
+        true if !Path::new(SWTPM).exists() => {
+            Err(HvError::ProgramMissing { program: SWTPM.into(), package: "swtpm" })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Adds the device.
+pub(crate) fn with_tpm(command: Command, params: &KvmParams, dir: &RunDir) -> Command {
+    if !params.tpm {
+        return command;
+    }
+    let socket = format!("socket,id=tpm0,path={}", escaped(&control(dir).to_string_lossy()));
+    let device = ["-tpmdev", "emulator,id=tpm,chardev=tpm0", "-device", "tpm-tis,tpmdev=tpm"];
+    command.args(["-chardev", &socket]).args(device)
+}
