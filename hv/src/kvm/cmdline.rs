@@ -9,7 +9,8 @@ use firmware::with_firmware;
 use gantry_host::Command;
 use gantry_model::config::GuestSpec;
 use gantry_model::params::{
-    Firmware, HvParams, HypervisorKind, HypervisorParams, KvmParams, RebootBehavior, SecurityModel,
+    Firmware, HvParams, HypervisorKind, HypervisorParams, KVM_VCPUS_MAX, KvmParams, RebootBehavior,
+    SecurityModel,
 };
 use memory::with_memory;
 use netdev::{Cable, with_nics};
@@ -81,9 +82,6 @@ pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
     }
 }
 
-/// Most processors of a PC under QEMU 7.2.
-const VCPUS_MAX: u32 = 255;
-
 /// Whether a machine has the buses that our devices need: a PC with PCI. Nothing is QEMU's choice.
 fn is_pc(machine_version: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -113,8 +111,8 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     let params = kvm_params(spec)?;
     let mut warnings = Vec::new();
     memory::check(spec, params)?;
-    if !(1..=VCPUS_MAX).contains(&spec.vcpus) {
-        return Err(invalid("vcpus", spec.vcpus, &format!("between 1 and {VCPUS_MAX}")));
+    if !(1..=KVM_VCPUS_MAX).contains(&spec.vcpus) {
+        return Err(invalid("vcpus", spec.vcpus, &format!("between 1 and {KVM_VCPUS_MAX}")));
     }
     params.check(Some(spec.vcpus)).map_err(invalid_parameter)?;
     if params.security_model == SecurityModel::Pool && spec.uid_pool.is_empty() {

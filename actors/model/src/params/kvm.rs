@@ -24,6 +24,9 @@ const SERIAL_SPEEDS: &[u32] = &[
 /// which devices need a part.
 const MEMORY_SPACE_MAX: u32 = 896 * 1_024;
 
+/// The most virtual CPUs of a PC under QEMU 7.2.
+pub const KVM_VCPUS_MAX: u32 = 255;
+
 /// QEMU's name for post-copy, in `migration_caps`.
 pub(super) const POST_COPY: &str = "postcopy-ram";
 

@@ -41,7 +41,7 @@ pub use inherited::{
     InheritedError, InheritedOverrides, InheritedSpec, InheritedValue, PARAMETER_DEFAULT,
 };
 pub(crate) use inherited::{inherited_params, parse_override};
-pub use kvm::{CLUSTER_ONLY, KvmParams};
+pub use kvm::{CLUSTER_ONLY, KVM_VCPUS_MAX, KvmParams};
 pub use private::{PrivateParams, PrivateValue, REDACTED};
 pub use secret::SecretParams;
 pub use set::{Overrides, ParamSpec, ParameterSet};

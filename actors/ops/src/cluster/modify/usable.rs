@@ -7,7 +7,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::params::{BootDevice, HvParams, HypervisorKind, HypervisorParams, KvmParams};
+use gantry_model::params::{
+    BootDevice, HvParams, HypervisorKind, HypervisorParams, KVM_VCPUS_MAX, KvmParams,
+};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -17,9 +19,6 @@ use crate::{need, os};
 /// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
 /// nodes.
 const MEMORY: MiB = MiB(64);
-
-/// The most CPUs of that guest, and of any PC under QEMU.
-const VCPUS_MAX: u32 = 255;
 
 /// What nodes are asked about these changes.
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
@@ -130,7 +129,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
 
 /// The fewest CPUs that go with the topology and the mask. Instances choose their own number.
 fn fitting_vcpus(kvm: &KvmParams) -> u32 {
-    (1..=VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
+    (1..=KVM_VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
 }
 
 fn allocator_question(op: &ClusterSetParams) -> Option<Question<()>> {
