@@ -165,7 +165,7 @@ fn choose_nodes(
     Ok(cluster.nodes().filter(is_chosen).collect())
 }
 
-/// How the quick ways did, the best first.
+/// How the heuristics did, the best first.
 fn describe(found: &[Colouring]) -> String {
     let mut found: Vec<&Colouring> = found.iter().collect();
     // Of equals the last one comes first.
@@ -189,7 +189,7 @@ fn print(
     ctx: &mut Context<'_>,
     args: &Args,
     cluster: &Cluster,
-    RebootGroups { mut groups, n_least, .. }: RebootGroups,
+    RebootGroups { mut groups, .. }: RebootGroups,
 ) -> Result<(), CommandError> {
     let title = match args.one_step_only {
         true => "'First Reboot Group'",
@@ -217,7 +217,7 @@ fn print(
         }
         document.push(json!({"nodes": names, "moves": moves}));
     }
-    ctx.set_document(json!({"groups": document, "least_groups": n_least}));
+    ctx.set_document(json!({"groups": document}));
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Colours for the nodes of a graph, so that neighbours differ, and as few as possible.
+//! Colours for the nodes of a graph, so that neighbours differ, found by greedy heuristics.
 
 use super::Graph;
 
@@ -12,7 +12,7 @@ pub struct Colouring {
 }
 
 impl Colouring {
-    pub(super) fn of_colours(name: &'static str, colours: &[usize]) -> Self {
+    fn of_colours(name: &'static str, colours: &[usize]) -> Self {
         let mut groups = vec![Vec::new(); n_colours(colours)];
         for (vertex, &colour) in colours.iter().enumerate() {
             groups[colour].push(vertex);
@@ -22,28 +22,12 @@ impl Colouring {
 }
 
 /// How many colours these vertices have, if all up to the highest are in use.
-pub(super) fn n_colours(colours: &[usize]) -> usize {
+fn n_colours(colours: &[usize]) -> usize {
     colours.iter().max().map_or(0, |most| most + 1)
 }
 
-/// The same colours or fewer, with the first groups as large as they can be: vertex after vertex,
-/// one group after the other, gets the first colour that it can have (Culberson, 1992). One that is
-/// to come last makes no group large that has to wait for it.
-pub(super) fn grown(graph: &Graph, colouring: &Colouring, last: Option<usize>) -> Colouring {
-    let has_last = |vertices: &Vec<usize>| last.is_some_and(|last| vertices.contains(&last));
-    let mut groups = colouring.groups.clone();
-    groups.sort_by_key(|vertices| (has_last(vertices), std::cmp::Reverse(vertices.len())));
-    groups.iter_mut().for_each(|vertices| vertices.sort_by_key(|&vertex| Some(vertex) == last));
-    let mut colours = vec![None; graph.len()];
-    for vertex in groups.into_iter().flatten() {
-        colours[vertex] = Some(free_colour(graph, &colours, vertex));
-    }
-    let colours: Vec<usize> = colours.into_iter().flatten().collect();
-    Colouring::of_colours(colouring.name, &colours)
-}
-
-/// The three ways of `hroller`, which are quick: by the number of edges, by the colours of
-/// neighbours, by the number of neighbours with a colour.
+/// The three heuristics of `hroller`: by the number of edges, by the colours of neighbours, and by
+/// the number of neighbours with a colour.
 pub(super) fn colourings(graph: &Graph) -> [Colouring; 3] {
     [
         Colouring::of_colours("LF", &by_degree(graph)),

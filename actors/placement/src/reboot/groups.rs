@@ -3,8 +3,7 @@
 use thiserror::Error;
 
 use super::clear::{Cleared, Emptying, Leaving, migrate_off};
-use super::colours::{colourings, grown};
-use super::fewest::{Fewest, fewest_colours};
+use super::colours::colourings;
 use super::{Colouring, Graph};
 use crate::cluster::{Cluster, Layout, Place};
 use crate::index::{InstanceIdx, NodeIdx};
@@ -62,13 +61,12 @@ pub struct RebootGroup {
 pub struct RebootGroups {
     /// The largest first, and at the end the one with the master, which is last in it.
     pub groups: Vec<RebootGroup>,
-    /// There can be no fewer.
-    pub n_least: usize,
-    /// What the quick ways found.
+    /// What each heuristic found.
     pub colourings: [Colouring; 3],
 }
 
-/// Cuts the nodes of a graph into groups: as few as are found, and no more than `hroller` has.
+/// Cuts the nodes of a graph into groups. There are no more than `hroller` finds, but fewer may be
+/// possible.
 ///
 /// # Errors
 /// If what has to leave fits nowhere.
@@ -80,14 +78,10 @@ pub fn reboot_groups(
 ) -> Result<RebootGroups, Stuck> {
     let colourings = colourings(graph);
     // The first one of equals: scripts know the groups of `hroller`.
-    let quick = colourings.iter().min_by_key(|colouring| colouring.groups.len());
-    let quick = quick.unwrap_or(&colourings[0]);
-    let Fewest { colouring, n_least } = fewest_colours(graph, quick);
-    let master = cluster.nodes().find(|&node| cluster.description.node(node).is_master);
-    let master = master.and_then(|node| graph.vertex(node));
-    let fewest = colouring.map(|colouring| grown(graph, &colouring, master));
-    let groups = Emptier::new(cluster, layout, graph, leave).fewest(quick, fewest, n_least)?;
-    Ok(RebootGroups { groups: ordered(cluster, groups), n_least, colourings })
+    let best = colourings.iter().min_by_key(|colouring| colouring.groups.len());
+    let best = best.unwrap_or(&colourings[0]);
+    let groups = Emptier::new(cluster, layout, graph, leave).groups(best)?;
+    Ok(RebootGroups { groups: ordered(cluster, groups), colourings })
 }
 
 /// Empties the nodes of each colour, in one group or more.
@@ -107,36 +101,19 @@ impl<'a> Emptier<'a> {
         Self { cluster, layout, graph, targets, leave }
     }
 
-    /// The fewest groups of several ways, the first one of equals. What does not fit elsewhere can
-    /// make more groups of fewer colours.
-    fn fewest(
-        &self,
-        quick: &Colouring,
-        fewest: Option<Colouring>,
-        n_least: usize,
-    ) -> Result<Vec<RebootGroup>, Stuck> {
-        let mut best: Result<Vec<RebootGroup>, Stuck> = self.in_turn(&self.chosen(quick));
-        let mut consider = |way: &dyn Fn() -> Result<Vec<RebootGroup>, Stuck>| {
-            let n_best = best.as_ref().map_or(usize::MAX, Vec::len);
-            if n_best > n_least
-                && let Ok(groups) = way()
-                && groups.len() < n_best
-            {
-                best = Ok(groups);
-            }
-        };
-        for colouring in std::iter::once(quick).chain(&fewest) {
-            let classes = self.chosen(colouring);
-            if !std::ptr::eq(colouring, quick) {
-                consider(&|| self.in_turn(&classes));
-            }
-            if self.leave.copies {
-                consider(&|| self.together(&classes));
-            }
+    /// The groups of `hroller`, unless emptying each node completely gives fewer.
+    fn groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, Stuck> {
+        let classes = self.chosen(colouring);
+        let mut best = self.in_turn(&classes);
+        if self.leave.copies
+            && let Ok(groups) = self.together(&classes)
+            && groups.len() < best.as_ref().map_or(usize::MAX, Vec::len)
+        {
+            best = Ok(groups);
         }
         // Ganeti also empties nodes that nobody asked for, which can make room for the others.
         if best.is_err() {
-            best = self.in_turn(&self.classes(quick)).map(|groups| self.without_others(groups));
+            best = self.in_turn(&self.classes(colouring)).map(|groups| self.without_others(groups));
         }
         best
     }

@@ -7,12 +7,8 @@
 
 mod clear;
 mod colours;
-mod cover;
-mod exact;
-mod fewest;
 mod graph;
 mod groups;
-mod repair;
 
 pub use colours::Colouring;
 pub use graph::{Graph, reboot_graph};

@@ -1,11 +1,8 @@
-//! Groups for clusters and graphs that were made up: allowed, and as few as can be.
+//! Checks that the groups for generated clusters and graphs are valid.
 
 use fastrand::Rng;
 
-use super::colours::{colourings, grown};
-use super::cover::prove;
-use super::exact::{clique, search};
-use super::fewest::{Fewest, Work, fewest_colours};
+use super::colours::colourings;
 use super::*;
 use crate::cluster::{Cluster, Layout, Preparation, Rules};
 use crate::dice::{Made, made};
@@ -38,83 +35,17 @@ fn assert_all_neighbours_differ(graph: &Graph, colouring: &Colouring) {
     }
 }
 
-/// The fewest colours with which the vertices from this one on can be coloured, by trying all.
-fn n_colours(graph: &Graph, colours: &[usize]) -> usize {
-    let (vertex, n_used) = (colours.len(), colours.iter().max().map_or(0, |most| most + 1));
-    if vertex == graph.len() {
-        return n_used;
-    }
-    let is_free = |&colour: &usize| {
-        graph.neighbours[vertex].iter().all(|&other| colours.get(other) != Some(&colour))
-    };
-    let ways = (0..=n_used).filter(is_free);
-    ways.map(|colour| n_colours(graph, &[colours, &[colour]].concat())).min().unwrap_or(usize::MAX)
-}
-
 #[test]
-fn small_graphs_get_the_fewest_colours_there_are() {
+fn each_heuristic_gives_neighbours_different_colours() {
     for seed in 0..150 {
-        let mut dice = Rng::with_seed(seed);
-        let (n, density) = (dice.usize(1..9), dice.f64());
-        let graph = graph(n, |_, _| dice.f64() < density);
-        // From the worst colouring, so that there is something to find.
-        let known = Colouring { name: "", groups: (0..n).map(|vertex| vec![vertex]).collect() };
-        let Fewest { colouring, n_least } = fewest_colours(&graph, &known);
-        let best = colouring.unwrap_or(known);
-        assert_all_neighbours_differ(&graph, &best);
-        let fewest = n_colours(&graph, &[]);
-        assert_eq!((best.groups.len(), n_least), (fewest, fewest), "seed {seed}: {graph:?}");
-    }
-}
-
-#[test]
-fn both_proofs_find_the_fewest_colours_by_themselves() {
-    for seed in 0..150 {
-        let mut dice = Rng::with_seed(seed);
-        let (n, density) = (dice.usize(2..9), dice.f64());
-        let graph = graph(n, |_, _| dice.f64() < density);
-        let fewest = n_colours(&graph, &[]);
-        let mut work = Work::enough();
-        let clique = clique(&graph.neighbours, &mut work);
-        assert!(clique.len() <= fewest, "seed {seed}: {clique:?} in {graph:?}");
-        let searched = search(&graph.neighbours, n + 1, &clique, clique.len(), &mut work);
-        let proof = prove(&graph.neighbours, n + 1, &mut work).expect("few sets");
-        assert!(searched.is_complete, "seed {seed}");
-        assert_eq!(proof.n_least, fewest, "seed {seed}: {graph:?}");
-        for colours in [searched.fewest, proof.fewer] {
-            let colouring = Colouring::of_colours("", &colours.expect("fewer than one too many"));
+        let mut rng = Rng::with_seed(seed);
+        let n_vertices = rng.usize(1..60);
+        let density = rng.f64();
+        let graph = graph(n_vertices, |_, _| rng.f64() < density);
+        for colouring in colourings(&graph) {
             assert_all_neighbours_differ(&graph, &colouring);
-            assert_eq!(colouring.groups.len(), fewest, "seed {seed}: {graph:?}");
         }
     }
-}
-
-/// Sixty nodes with instances at random make graphs in which the quick ways are far off.
-#[test]
-fn sixty_vertices_get_the_fewest_colours_for_sure() {
-    for (seed, density) in [0.1, 0.3, 0.5, 0.7, 0.9].into_iter().enumerate() {
-        let mut dice = Rng::with_seed(seed as u64);
-        let graph = graph(60, |_, _| dice.f64() < density);
-        let quick = colourings(&graph).into_iter().min_by_key(|one| one.groups.len());
-        let quick = quick.expect("three");
-        let Fewest { colouring, n_least } = fewest_colours(&graph, &quick);
-        let best = colouring.unwrap_or(quick);
-        assert_all_neighbours_differ(&graph, &best);
-        assert_eq!(best.groups.len(), n_least, "density {density}");
-    }
-}
-
-#[test]
-fn a_graph_that_is_too_large_for_a_search_gets_fewer_colours_by_repairs() {
-    const N_COLOURS: usize = 5;
-    let mut dice = Rng::with_seed(1);
-    let graph = graph(250, |a, b| a % N_COLOURS != b % N_COLOURS && dice.f64() < 0.16);
-    let quick = colourings(&graph).into_iter().min_by_key(|one| one.groups.len()).expect("three");
-    let Fewest { colouring, n_least } = fewest_colours(&graph, &quick);
-    let fewer = colouring.expect("the quick ways do not find the fewest");
-    assert_all_neighbours_differ(&graph, &fewer);
-    assert_eq!(fewer.groups.len(), N_COLOURS, "quick: {}", quick.groups.len());
-    assert!(n_least <= N_COLOURS);
 }
 
 /// Whether two nodes can be rebooted together, asked of the instances themselves.
@@ -145,8 +76,7 @@ fn nodes_in_one_group_are_not_in_each_others_way() {
         let singles = [Singles::None, Singles::All, Singles::Shared][seed as usize % 3];
         let leave = Leave { singles, copies: false };
         let found = reboot_groups(&made.cluster, &made.layout, &graph, leave);
-        let Ok(RebootGroups { groups, n_least, .. }) = found else { continue };
-        assert!(n_least <= groups.len(), "seed {seed}");
+        let Ok(RebootGroups { groups, .. }) = found else { continue };
         let mut all: Vec<NodeIdx> = groups.iter().flat_map(|g| g.nodes.clone()).collect();
         all.sort_unstable();
         assert_eq!(all, nodes, "seed {seed}");
@@ -201,16 +131,6 @@ fn a_node_is_emptied_without_taking_the_room_that_its_own_guests_need() {
     };
     assert_eq!(goes_to(0), Some((nodes[1], Some(nodes[2]))), "the copy leaves the node, too");
     assert_eq!(goes_to(1), Some((nodes[2], None)), "the second node needs its room");
-}
-
-// covers: C286
-#[test]
-fn the_first_group_is_as_large_as_it_can_be_without_the_master() {
-    // The master stands alone against the fourth one, which could be with the others.
-    let graph = graph(4, |a, b| (a, b) == (3, 0));
-    let known = Colouring { name: "", groups: vec![vec![0, 1, 2], vec![3]] };
-    let grown = grown(&graph, &known, Some(0));
-    assert_eq!(grown.groups, [vec![1, 2, 3], vec![0]]);
 }
 
 /// The second node of the large instance has no room for it as long as another one is there.
