@@ -30,7 +30,6 @@ mod delivery;
 mod flight;
 mod mailbox;
 mod names;
-mod once;
 mod platform;
 mod protocol;
 mod quick;
@@ -46,7 +45,6 @@ pub use context::{Context, TASKS_MAX, TimerHandle};
 pub use delivery::{ASK_TIMEOUT, AskOptions, Deadline, Delivery, Sender, TELL_DEADLINE};
 pub use flight::{FLIGHT_RECORDS, FlightRecord, SLOWEST_KEPT, Stall};
 pub use mailbox::{MAILBOX_BYTES, MAILBOX_MESSAGES, MailboxLimits};
-pub use once::{AnswerTable, AnswerTableError, Once, OnceGuard};
 pub use platform::{
     BlockingClass, BlockingError, Clock, Platform, PlatformError, RealConfig, STUCK_AFTER, SimNode,
     TaskHandle, simulate,
@@ -56,8 +54,7 @@ pub use quick::{QuickError, QuickNode};
 pub use reference::{ActorRef, LocalRef};
 pub use reply::{Ask, Reply};
 pub use supervision::{
-    BACKOFF_FIRST, BACKOFF_MAX, Backoff, Escalation, RESTARTS_MAX, RESTARTS_WINDOW, Strategy,
-    Supervision,
+    BACKOFF_FIRST, BACKOFF_MAX, Backoff, Escalation, RESTARTS_MAX, RESTARTS_WINDOW, Supervision,
 };
 pub use system::{
     ACTORS_MAX, ActorEvent, ActorInfo, ActorWatch, EVENTS_KEPT, Ending, FlightLog, Location,

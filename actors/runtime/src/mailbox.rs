@@ -14,7 +14,7 @@ use gantry_wire::{ActorPath, IncarnationId, NotDelivered};
 use tokio::time::Instant;
 
 use crate::actor::Actor;
-use crate::cell::{Letter, Seat};
+use crate::cell::Letter;
 use crate::flight::Flight;
 use crate::names::NameId;
 use crate::platform::Pace;
@@ -86,7 +86,6 @@ impl Refusal {
 pub(crate) struct Orders {
     pub(crate) stop: Option<String>,
     pub(crate) fail: Option<String>,
-    pub(crate) down: Option<Seat>,
 }
 
 /// What everybody may know of an actor, whatever its type.
@@ -325,7 +324,7 @@ impl<A: Actor> Mailbox<A> {
         if queue.closed.is_some() {
             return None;
         }
-        let empty = || Box::new(Orders { stop: None, fail: None, down: None });
+        let empty = || Box::new(Orders { stop: None, fail: None });
         change(queue.orders.get_or_insert_with(empty));
         self.interrupt.store(true, Ordering::Release);
         queue.wake();

@@ -1,25 +1,13 @@
 //! Supervision as data, and the pure part of deciding what a crash leads to.
 //!
 //! Each actor is supervised by the runtime itself according to its own [`Supervision`]: there are
-//! no supervisor actors to write. A parent is only a name under which siblings restart together and
-//! to which a failure escalates.
+//! no supervisor actors to write. A parent is only a name to which a failure escalates, and whose
+//! end stops its children.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-/// Who is made again when an actor fails: siblings are the actors with the same parent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Strategy {
-    /// Only the one that failed.
-    #[default]
-    One,
-    /// It and all its siblings, in the order in which they were spawned.
-    All,
-    /// It and the siblings spawned after it, in that order.
-    Rest,
-}
 
 /// Where a failure goes that restarts did not cure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,9 +62,7 @@ impl Backoff {
 /// What happens when an actor fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Supervision {
-    /// Who is made again.
-    pub strategy: Strategy,
-    /// How often within `window`; one more is stopped and escalated.
+    /// How many restarts are allowed within `window`; one more is stopped and escalated.
     pub restarts_max: u32,
     /// The window.
     pub window: Duration,
@@ -89,7 +75,6 @@ pub struct Supervision {
 impl Default for Supervision {
     fn default() -> Self {
         Self {
-            strategy: Strategy::One,
             restarts_max: RESTARTS_MAX,
             window: RESTARTS_WINDOW,
             backoff: Backoff::default(),

@@ -5,7 +5,6 @@ mod futures;
 mod introspection;
 mod mailboxes;
 mod network;
-mod once;
 mod one_thread;
 mod passivation;
 mod platforms;

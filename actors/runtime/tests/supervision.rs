@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_runtime::{
-    Actor, Backoff, Context, Escalation, Protocol, SpawnOptions, Strategy, Supervision, System,
-    SystemEvent, simulate,
+    Actor, Backoff, Context, Escalation, Protocol, SpawnOptions, Supervision, System, SystemEvent,
+    simulate,
 };
 use gantry_wire::NotDelivered;
 use tokio::sync::broadcast;
@@ -17,9 +17,8 @@ fn supervised(supervision: Supervision) -> SpawnOptions {
     SpawnOptions { supervision, ..SpawnOptions::default() }
 }
 
-fn child(parent: &str, strategy: Strategy) -> SpawnOptions {
-    let supervision = Supervision { strategy, ..Supervision::default() };
-    SpawnOptions { parent: Some(path(parent)), ..supervised(supervision) }
+fn child(parent: &str) -> SpawnOptions {
+    SpawnOptions { parent: Some(path(parent)), ..SpawnOptions::default() }
 }
 
 fn seen(events: &mut broadcast::Receiver<SystemEvent>) -> Vec<SystemEvent> {
@@ -184,71 +183,35 @@ fn too_many_failures_fail_the_parent() {
     });
 }
 
-/// Spawns `/probe/a`, `b` and `c` under one parent, fails `b`, and says who was made again.
-async fn after_b_failed(strategy: Strategy) -> Vec<String> {
-    let system = system();
-    let diary = Diary::default();
-    let spawn = |at: &str, strategy| probe_in(&system, at, child("/team", strategy), &diary);
-    let _a = spawn("/probe/a", Strategy::One);
-    let b = spawn("/probe/b", strategy);
-    let _c = spawn("/probe/c", Strategy::One);
-    let _other = probe_in(&system, "/probe/other", child("/others", Strategy::One), &diary);
-    tokio::time::sleep(Duration::from_millis(1)).await;
-    let before = entries(&diary).len();
-    assert_eq!(before, 4);
-    b.to::<Break>().tell(Break("boom".into())).expect("room");
-    settled().await;
-    entries(&diary).split_off(before)
-}
-
 #[test]
-fn one_restarts_alone() {
-    simulate(async {
-        assert_eq!(after_b_failed(Strategy::One).await, ["/probe/b started"]);
-    });
-}
-
-#[test]
-fn all_siblings_restart_in_the_order_of_spawning() {
-    simulate(async {
-        let all = ["/probe/a started", "/probe/b started", "/probe/c started"];
-        assert_eq!(after_b_failed(Strategy::All).await, all);
-    });
-}
-
-#[test]
-fn rest_restarts_those_spawned_after() {
-    simulate(async {
-        let rest = ["/probe/b started", "/probe/c started"];
-        assert_eq!(after_b_failed(Strategy::Rest).await, rest);
-    });
-}
-
-#[test]
-fn siblings_are_down_until_their_turn_and_keep_their_queues() {
+fn an_actor_restarts_without_its_siblings() {
     simulate(async {
         let system = system();
-        let (a, _) = probe(&system, "/probe/a", child("/team", Strategy::One));
-        let (b, _) = probe(&system, "/probe/b", child("/team", Strategy::All));
-        a.to::<Note>().tell(note("before")).expect("room");
+        let diary = Diary::default();
+        let spawn = |at: &str| probe_in(&system, at, child("/team"), &diary);
+        let _a = spawn("/probe/a");
+        let b = spawn("/probe/b");
+        let _c = spawn("/probe/c");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let before = entries(&diary).len();
+        assert_eq!(before, 3);
         b.to::<Break>().tell(Break("boom".into())).expect("room");
+        settled().await;
+        assert_eq!(entries(&diary).split_off(before), ["/probe/b started"]);
+    });
+}
+
+#[test]
+fn an_actor_is_down_during_its_back_off_and_keeps_its_queue() {
+    simulate(async {
+        let system = system();
+        let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
+        probe.to::<Note>().tell(note("before")).expect("room");
+        probe.to::<Break>().tell(Break("boom".into())).expect("room");
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(system.actors().iter().all(|actor| actor.is_down));
-        let queued = a.to::<Note>().ask(note("meanwhile"), SECOND).await;
+        let queued = probe.to::<Note>().ask(note("meanwhile"), SECOND).await;
         assert_eq!(queued, Ok(1), "fresh state, kept message");
-    });
-}
-
-#[test]
-fn a_sibling_that_stops_meanwhile_holds_up_nobody() {
-    simulate(async {
-        let system = system();
-        let (_a, _) = probe(&system, "/probe/a", child("/team", Strategy::One));
-        let (b, _) = probe(&system, "/probe/b", child("/team", Strategy::All));
-        b.to::<Break>().tell(Break("boom".into())).expect("room");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-        assert!(system.stop_and_wait(path("/probe/a"), SECOND).await);
-        assert_eq!(b.to::<Note>().ask(note("x"), SECOND).await, Ok(1));
     });
 }
 
@@ -257,7 +220,7 @@ fn children_stop_when_their_parent_does() {
     simulate(async {
         let system = system();
         let (_parent, _) = probe(&system, "/probe/parent", SpawnOptions::default());
-        let (_child, _) = probe(&system, "/probe/child", child("/probe/parent", Strategy::One));
+        let (_child, _) = probe(&system, "/probe/child", child("/probe/parent"));
         assert!(system.stop_and_wait(path("/probe/parent"), SECOND).await);
         assert!(system.stop_and_wait(path("/probe/child"), SECOND).await);
         assert_eq!(system.actors(), []);

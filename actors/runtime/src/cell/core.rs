@@ -4,7 +4,7 @@
 //!        factory + started                       stop, passivated
 //!  New ────────────────────▶ Up ──────────────────────────────────▶ Ended
 //!   │ panic                  │  ▲                                     ▲
-//!   ▼        panic, escalated│  │ back-off over, siblings before done │ limit passed, stop
+//!   ▼        panic, escalated│  │ back-off over                       │ limit passed, stop
 //!  Down ◀────────────────────┘  │                                     │
 //!   └───────────────────────────┴─────────────────────────────────────┘
 //! ```
@@ -17,11 +17,10 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use futures_util::Stream;
-use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, Sleep};
 
+use super::Opened;
 use super::turn_clock::TurnClock;
-use super::{Opened, Seat};
 use crate::actor::Actor;
 use crate::context::{Context, Step};
 use crate::mailbox::{Asleep, Batch, Fetched, Mailbox, Orders, Queued, SLOTS_KEPT};
@@ -63,7 +62,8 @@ pub(crate) struct Core<A: Actor> {
 enum Phase<A> {
     New,
     Up(A),
-    Down(Down),
+    /// Waiting for the back-off to end.
+    Down(Pin<Box<Sleep>>),
     Ended,
 }
 
@@ -73,11 +73,11 @@ pub(crate) struct Lifetime {
     pub(crate) passivate_after: Option<Duration>,
 }
 
-/// Waiting to be made again.
-struct Down {
-    wait: LocalBoxFuture<'static, ()>,
-    /// Kept until it is made again: the siblings after it wait for that.
-    seat: Option<Seat>,
+/// Why an actor is made. Only a start after a failure counts as a restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Fresh,
+    AfterFailure,
 }
 
 struct Passivation {
@@ -177,29 +177,22 @@ impl<A: Actor> Core<A> {
         if !self.mailbox.interrupted() {
             return None;
         }
-        let Orders { stop, fail, down } = *self.mailbox.orders()?;
+        let Orders { stop, fail } = *self.mailbox.orders()?;
         if let Some(why) = stop {
             return Some(Next::End(Ending::Stopped(why)));
         }
         if let Some(text) = fail {
             return Some(self.fail("child", text));
         }
-        if let Some(seat) = down {
-            self.drop_actor("restarted together with a sibling");
-            self.go_down(Duration::ZERO, Some(seat));
-        }
         Some(Next::Again)
     }
 
     fn step(&mut self, cx: &mut TaskContext<'_>, turns_left: &mut u32) -> Next {
         match &mut self.phase {
-            Phase::New => self.make(None),
-            Phase::Down(down) => match down.wait.as_mut().poll(cx) {
+            Phase::New => self.make(Start::Fresh),
+            Phase::Down(backoff) => match backoff.as_mut().poll(cx) {
                 Poll::Pending => Next::Sleep(Asleep::ForOrders),
-                Poll::Ready(()) => {
-                    let seat = down.seat.take();
-                    self.make(Some(seat))
-                }
+                Poll::Ready(()) => self.make(Start::AfterFailure),
             },
             Phase::Up(_) => self.step_up(cx, turns_left),
             // Polled after its end, which nobody does; to end again is harmless.
@@ -351,8 +344,8 @@ impl<A: Actor> Core<A> {
         Some(outcome.map(|_| ()))
     }
 
-    /// Makes the actor: the first time, or again (`seat` is given back when it is done).
-    fn make(&mut self, again: Option<Option<Seat>>) -> Next {
+    /// Makes the actor: the first time, or again.
+    fn make(&mut self, start: Start) -> Next {
         self.mailbox.facts.set_down(false);
         self.occupy(NameId::STARTED);
         let made = match catch(&self.factory) {
@@ -366,11 +359,10 @@ impl<A: Actor> Core<A> {
             actor.started(ctx);
             Opened::Handled
         });
-        if again.is_some() && matches!(self.phase, Phase::Up(_)) {
+        if start == Start::AfterFailure && matches!(self.phase, Phase::Up(_)) {
             self.mailbox.facts.flight.note_restart();
             self.system.actor_restarted(&self.mailbox.facts);
         }
-        drop(again);
         next
     }
 
@@ -388,24 +380,11 @@ impl<A: Actor> Core<A> {
         match history.fail(Instant::now(), &supervision) {
             Verdict::GiveUp => Next::End(Ending::GaveUp { text }),
             Verdict::Restart(wait) => {
-                let seat =
-                    self.system.take_siblings_down(&self.mailbox.facts, supervision.strategy);
-                self.go_down(wait, seat);
+                self.mailbox.facts.set_down(true);
+                self.phase = Phase::Down(Box::pin(tokio::time::sleep(wait)));
                 Next::Again
             }
         }
-    }
-
-    fn go_down(&mut self, wait: Duration, seat: Option<Seat>) {
-        self.mailbox.facts.set_down(true);
-        let turn = seat.as_ref().map(Seat::turn);
-        let wait = Box::pin(async move {
-            tokio::time::sleep(wait).await;
-            if let Some(turn) = turn {
-                turn.await;
-            }
-        });
-        self.phase = Phase::Down(Down { wait, seat });
     }
 
     /// Drops the actor with its futures; whoever waits for it learns `reason`.
@@ -457,7 +436,7 @@ impl<A: Actor> Core<A> {
         if let Some(passivation) = &mut self.passivation {
             passivation.timer.as_mut().reset(now + passivation.after);
         }
-        Some(self.make(None))
+        Some(self.make(Start::Fresh))
     }
 
     fn run_stopping(&mut self) {

@@ -8,11 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use gantry_wire::{Access, ActorPath};
 
 use crate::actor::Actor;
-use crate::cell::Seat;
 use crate::delivery::Terms;
 use crate::mailbox::{Facts, Mailbox};
 use crate::protocol::{Asker, Protocol, Undelivered};
-use crate::supervision::Strategy;
 
 /// An actor whose type is not known here.
 pub(crate) trait Live: Send + Sync {
@@ -27,8 +25,6 @@ pub(crate) trait Live: Send + Sync {
     fn order_stop(&self, why: String) -> bool;
     /// Tells it that a child's failure escalated to it.
     fn order_fail(&self, text: String) -> bool;
-    /// Tells it to restart together with a sibling.
-    fn order_down(&self, seat: Seat);
     fn close_if_empty(&self, why: &str) -> bool;
     fn access(&self, message: &str) -> Option<Access>;
     fn tell(&self, message: &str, body: &[u8], terms: Terms) -> Result<(), Undelivered>;
@@ -73,14 +69,6 @@ impl<A: Actor> Live for Mailbox<A> {
 
     fn order_fail(&self, text: String) -> bool {
         self.order(|orders| orders.fail = Some(text)).is_some()
-    }
-
-    fn order_down(&self, seat: Seat) {
-        // A stopped sibling drops the seat, which counts as done. The former seat of an order not
-        // yet obeyed is dropped outside the lock for the same reason.
-        let mut former = None;
-        let _stopped = self.order(|orders| former = orders.down.replace(seat));
-        drop(former);
     }
 
     fn close_if_empty(&self, why: &str) -> bool {
@@ -176,18 +164,5 @@ impl Directory {
     /// Those with this parent, in the order of spawning.
     pub(crate) fn children(&self, parent: &ActorPath) -> Vec<Arc<dyn Live>> {
         self.children.get(parent).map(|c| c.values().cloned().collect()).unwrap_or_default()
-    }
-
-    /// Those that restart when the actor of `facts` fails, itself included, in order.
-    pub(crate) fn group(&self, facts: &Facts, strategy: Strategy) -> Vec<Arc<dyn Live>> {
-        let Some(parent) = &facts.parent else { return Vec::new() };
-        let mut group = match strategy {
-            Strategy::One => return Vec::new(),
-            Strategy::All | Strategy::Rest => self.children(parent),
-        };
-        if strategy == Strategy::Rest {
-            group.retain(|live| live.facts().order >= facts.order);
-        }
-        group
     }
 }

@@ -108,7 +108,7 @@ pub struct ActorInfo {
     pub path: ActorPath,
     /// [`crate::Actor::KIND`].
     pub kind: &'static str,
-    /// Under whom it restarts and escalates.
+    /// To whom its failures escalate.
     pub parent: Option<ActorPath>,
     /// The thread it was given.
     pub thread: Thread,

@@ -12,14 +12,14 @@ use gantry_wire::ActorPath;
 use super::directory::next_order;
 use super::{ActorEvent, Directory, Inner, Live, SpawnOptions, System, SystemEvent, Thread};
 use crate::actor::Actor;
-use crate::cell::{self, Core, Lifetime, Seat};
+use crate::cell::{self, Core, Lifetime};
 use crate::delivery::Deadline;
 use crate::flight::Stall;
 use crate::mailbox::{Facts, Mailbox};
 use crate::platform::{Lane, Stuck, StuckListener, Word};
 use crate::protocol::Protocol;
 use crate::reference::LocalRef;
-use crate::supervision::{Escalation, Strategy};
+use crate::supervision::Escalation;
 
 /// Most actors in one system. A node with 5,000 guests has some 20,000; a hundred times that is
 /// 3 GiB of idle actors. Lower would refuse honest use, higher would only let a leak take the node
@@ -284,21 +284,6 @@ impl System {
         tracing::info!(path = facts.path.as_str(), restarts, "an actor was restarted");
         self.say(SystemEvent::Restarted { path: facts.path.clone(), restarts });
         self.tell_watchers(&facts.path, &ActorEvent::Restarted);
-    }
-
-    /// Takes down those who restart together with a failed actor; its own seat among them.
-    pub(crate) fn take_siblings_down(&self, facts: &Facts, strategy: Strategy) -> Option<Seat> {
-        let group = self.inner.read_directory().group(facts, strategy);
-        let opener = group.iter().position(|live| live.facts().order == facts.order)?;
-        let mut own = None;
-        for (live, seat) in group.iter().zip(Seat::round(group.len(), opener)) {
-            if live.facts().order == facts.order {
-                own = Some(seat);
-            } else {
-                live.order_down(seat);
-            }
-        }
-        own
     }
 
     /// Closes the gate of an idle actor and forgets it, at once: whoever finds it closed finds

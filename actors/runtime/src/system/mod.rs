@@ -62,7 +62,7 @@ pub struct SpawnOptions {
     pub mailbox: MailboxLimits,
     /// What happens when it fails.
     pub supervision: Supervision,
-    /// Under whom it restarts, escalates and stops. It need not be an actor that lives.
+    /// To whom its failures escalate, and with whom it stops. It need not be an actor that lives.
     pub parent: Option<ActorPath>,
     /// Stop it after so long without a message, a future or a timer. A message that comes meanwhile
     /// is not lost: it is handled by a fresh one.
