@@ -5,7 +5,8 @@
 //! for guests ([`Resources`]), running guests under QEMU ([`kvm`]), Xen ([`xen`]) and the node's
 //! own kernel ([`container`]), guests that are only records
 //! ([`fake`]), serial consoles ([`ConsoleHub`]), the tests that every hypervisor passes
-//! ([`conformance`]) and the guest that they use ([`guest`]). Called by the node's actors.
+//! (`conformance`, with the feature `testing`) and the guest that they use ([`test_guest`]). Called
+//! by the node's actors.
 //!
 //! Deliberately absent: storage (disks arrive attached, as [`Device`]), leases and fencing
 //! tokens (the node's actors check them before they call), actors, the configuration.
@@ -13,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod blocking;
+#[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod console;
 pub mod container;

@@ -7,8 +7,8 @@
 //! volumes that DRBD replicates ([`DrbdStorage`]),
 //! images that are copied onto disks ([`ImageFile`]), nothing at all ([`DisklessStorage`]), disks
 //! that are only records ([`fake`]), what is asked of disks with replicas ([`Mirror`]) or that can
-//! become larger ([`Grow`]), and the tests that every storage passes ([`conformance`]). Called by
-//! the node's disk actors.
+//! become larger ([`Grow`]), and the tests that every storage passes (`conformance`, with the
+//! feature `testing`). Called by the node's disk actors.
 //!
 //! Deliberately absent: hypervisors (they get a [`Device`](gantry_host::Device)), names of new
 //! disks (they arrive in the [`Volume`](gantry_model::config::Volume)), actors, the configuration.
@@ -17,6 +17,7 @@
 
 mod blockdev;
 mod busy;
+#[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod content;
 mod contract;

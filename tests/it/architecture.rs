@@ -137,8 +137,8 @@ fn no_crate_uses_what_it_must_not_know() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The test-only next version, and the schemas. If others turned them on, they would be in the
-/// program.
+/// The test-only next version, the schemas, the conformance suites and the scripted runner. If
+/// others turned them on, they would be in the program.
 #[test]
 fn what_is_for_tests_is_turned_on_by_the_tests_alone() {
     let metadata = MetadataCommand::new().no_deps().exec().expect("the manifests can be read");
@@ -153,5 +153,18 @@ fn what_is_for_tests_is_turned_on_by_the_tests_alone() {
             assert!(!wants(&default), "{} has {feature} by default", package.name);
         }
         assert_eq!(turned_on_by, ["gantry-tests"], "{feature}");
+    }
+
+    for package in &metadata.packages {
+        let name = &package.name;
+        for dependency in &package.dependencies {
+            let is_for_tests = dependency.kind == DependencyKind::Development;
+            let has_testing = dependency.features.iter().any(|feature| feature == "testing");
+            assert!(is_for_tests || !has_testing, "{name} turns on {}/testing", dependency.name);
+        }
+        for (feature, implied) in &package.features {
+            let has_testing = implied.iter().any(|other| other.ends_with("testing"));
+            assert!(feature == "testing" || !has_testing, "{name}/{feature} turns on testing");
+        }
     }
 }

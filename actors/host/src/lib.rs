@@ -43,6 +43,7 @@ pub use process::confined::{Confined, Progress};
 pub use process::orphans::Orphans;
 pub use process::own_program::{own_program, start_again};
 pub use process::runner::{CommandRunner, Connected, ConnectedError, RealRunner};
+#[cfg(any(test, feature = "testing"))]
 pub use process::scripted::ScriptedRunner;
 pub use process::{
     ProcessError, ProcessIdentity, ProcessLimits, check_writable, command_line, find_by_arguments,

@@ -12,6 +12,7 @@ pub(crate) mod confined;
 pub(crate) mod orphans;
 pub mod own_program;
 pub(crate) mod runner;
+#[cfg(any(test, feature = "testing"))]
 pub(crate) mod scripted;
 pub mod terminal;
 

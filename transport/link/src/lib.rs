@@ -13,6 +13,7 @@
 mod answer;
 mod asking;
 mod bulk;
+#[cfg(any(test, feature = "testing"))]
 pub mod conformance;
 mod contract;
 mod frame;

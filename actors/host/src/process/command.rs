@@ -253,6 +253,7 @@ pub enum CommandError {
         stderr_tail: String,
     },
     /// A scripted runner does not know it.
+    #[cfg(any(test, feature = "testing"))]
     #[error("`{command_line}` is not in the script; next would be: {expected}")]
     Unscripted {
         /// What was to run.
