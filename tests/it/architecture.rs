@@ -23,17 +23,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("display-more", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
-    ("gantry-backup", &["gantry-model", "gantry-host", "gantry-wire"]),
+    ("gantry-backup", &["gantry-model", "gantry-host"]),
     (
         "gantry-store",
         &["gantry-model", "gantry-engine", "gantry-link", "gantry-runtime", "gantry-wire"],
+    ),
+    (
+        "gantry-ops",
+        &["gantry-model", "gantry-engine", "gantry-placement", "gantry-link", "gantry-wire"],
     ),
     (
         "gantry-master",
         &[
             "gantry-model",
             "gantry-engine",
-            "gantry-placement",
+            "gantry-ops",
             "gantry-store",
             "gantry-runtime",
             "gantry-link",
@@ -56,14 +60,62 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
     ("gantry-gateway", &["gantry-model", "gantry-client", "gantry-wire"]),
     ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
+    // A program that embeds a node must not compile the commands or the gateway.
+    (
+        "gantry-daemon",
+        &[
+            "gantry-model",
+            "gantry-engine",
+            "gantry-store",
+            "gantry-master",
+            "gantry-node",
+            "gantry-runtime",
+            "gantry-link",
+            "gantry-client",
+            "gantry-hv",
+            "gantry-storage",
+            "gantry-host",
+            "gantry-wire",
+        ],
+    ),
+    (
+        "gantry-sim",
+        &[
+            "gantry-model",
+            "gantry-engine",
+            "gantry-store",
+            "gantry-master",
+            "gantry-node",
+            "gantry-daemon",
+            "gantry-runtime",
+            "gantry-link",
+            "gantry-hv",
+            "gantry-storage",
+            "gantry-host",
+            "gantry-wire",
+        ],
+    ),
+    // It knows no command.
+    ("gantry-framework", &["gantry-model", "gantry-client", "gantry-wire"]),
+    (
+        "gantry-htools",
+        &["gantry-model", "gantry-client", "gantry-framework", "gantry-placement", "gantry-wire"],
+    ),
     (
         "gantry-commands",
-        &["gantry-model", "gantry-client", "gantry-ovf", "gantry-placement", "gantry-wire"],
+        &[
+            "gantry-model",
+            "gantry-client",
+            "gantry-framework",
+            "gantry-htools",
+            "gantry-ovf",
+            "gantry-wire",
+        ],
     ),
 ];
 
 /// Crates that put everything together, and so may import everything.
-const WIRING: &[&str] = &["gantry-daemon", "gantry", "gantry-tests", "gantry-benches"];
+const WIRING: &[&str] = &["gantry", "gantry-tests", "gantry-benches"];
 
 /// Libraries that a crate must not use, whatever they are good for.
 const BANNED: &[(&str, &[&str])] = &[
@@ -71,8 +123,11 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-model", &["tokio", "actix", "quinn", "rand"]),
     ("gantry-engine", &["tokio", "actix", "quinn", "rand", "rayon"]),
     ("gantry-placement", &["tokio", "actix", "quinn", "rand"]),
+    ("gantry-ops", &["tokio", "actix", "actix-rt", "quinn", "rand"]),
     ("gantry-link", &["actix", "actix-rt"]),
     ("gantry-client", &["actix", "actix-rt"]),
+    ("gantry-framework", &["actix", "actix-rt"]),
+    ("gantry-htools", &["actix", "actix-rt"]),
     ("gantry-commands", &["actix", "actix-rt"]),
     ("gantry-gateway", &["actix", "actix-rt"]),
     ("gantry-hv", &["actix", "actix-rt"]),
@@ -82,6 +137,8 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-store", &["actix", "actix-rt"]),
     ("gantry-master", &["actix", "actix-rt"]),
     ("gantry-node", &["actix", "actix-rt"]),
+    ("gantry-daemon", &["actix", "actix-rt"]),
+    ("gantry-sim", &["actix", "actix-rt"]),
 ];
 
 fn imports() -> BTreeMap<String, Vec<String>> {
