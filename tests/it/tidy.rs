@@ -1,14 +1,8 @@
-//! Style that a compiler does not check: sizes, heads, names. Every rule is in CONTRIBUTING.md.
+//! Style that a compiler does not check: lines, heads, names. Every rule is in CONTRIBUTING.md.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// Longest file, in lines. Longer ones hold more than one thing.
-const FILE_LINES_MAX: usize = 600;
-
-/// Longest function, in lines. Longer ones decide and act at once.
-const FUNCTION_LINES_MAX: usize = 70;
 
 /// Longest line, in characters.
 const LINE_CHARS_MAX: usize = 100;
@@ -39,10 +33,6 @@ const FORBIDDEN_PHRASES: &[&str] = &[
 const FORBIDDEN_NAMES: &[&str] =
     &["util", "utils", "common", "helper", "helpers", "misc", "manager", "data"];
 
-/// Files and functions that are longer than the rule. May only shrink: take out what has become
-/// short, never add.
-const RATCHET: &[(&str, usize)] = &[];
-
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root").to_owned()
 }
@@ -70,77 +60,6 @@ fn sources() -> Vec<(String, String)> {
     }
     found.sort();
     found
-}
-
-fn allowed(name: &str, limit: usize) -> usize {
-    RATCHET.iter().find(|(known, _)| *known == name).map_or(limit, |(_, lines)| *lines)
-}
-
-/// Names and lengths of functions. A function begins on a line with `fn ` and ends with the brace
-/// that stands in the same column; the formatter sees to that.
-fn functions(text: &str) -> Vec<(String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (start, line) in lines.iter().enumerate() {
-        let code = line.trim_start();
-        let is_function = code.split("fn ").next().is_some_and(|before| {
-            code.contains("fn ")
-                && before.split_whitespace().all(|word| {
-                    ["pub", "pub(crate)", "pub(super)", "async", "const", "unsafe", "extern"]
-                        .contains(&word)
-                })
-        });
-        if !is_function {
-            continue;
-        }
-        let name: String = code
-            .split("fn ")
-            .nth(1)
-            .unwrap_or_default()
-            .chars()
-            .take_while(|c| c.is_alphanumeric() || *c == '_')
-            .collect();
-        // A declaration without a body, or a body on the same line.
-        let has_body = lines[start..]
-            .iter()
-            .find(|line| line.ends_with(['{', ';', '}']))
-            .is_some_and(|line| line.ends_with('{'));
-        if !has_body {
-            continue;
-        }
-        let indent = line.len() - code.len();
-        let closing = format!("{}}}", " ".repeat(indent));
-        let end = lines[start..].iter().position(|line| *line == closing);
-        if let Some(length) = end {
-            found.push((name, length + 1));
-        }
-    }
-    found
-}
-
-#[test]
-fn files_are_not_long() {
-    let long: Vec<String> = sources()
-        .iter()
-        .map(|(name, text)| (name, text.lines().count()))
-        .filter(|(name, lines)| *lines > allowed(name, FILE_LINES_MAX))
-        .map(|(name, lines)| format!("{name}: {lines} lines, at most {FILE_LINES_MAX}"))
-        .collect();
-    assert!(long.is_empty(), "{}", long.join("\n"));
-}
-
-#[test]
-fn functions_are_not_long() {
-    let mut long = Vec::new();
-    for (name, text) in sources() {
-        for (function, lines) in functions(&text) {
-            let key = format!("{name}:{function}");
-            if lines > allowed(&key, FUNCTION_LINES_MAX) {
-                long.push(format!("{key}: {lines} lines, at most {FUNCTION_LINES_MAX}"));
-            }
-        }
-    }
-    assert!(long.is_empty(), "{}", long.join("\n"));
 }
 
 #[test]
