@@ -1,8 +1,9 @@
 //! Does a user's job take longer while 1,000 jobs of another user wait for one lock?
 
 use anyhow::ensure;
-use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
-use gantry_model::opcodes::{OpRequest, Reason, TestDelay};
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
+use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 
 use crate::daemon_rig::{NODE, Rig, block_on, no_op};

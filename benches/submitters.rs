@@ -8,7 +8,7 @@ use anyhow::bail;
 use gantry_client::Client;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::messages::NewJob;
+use gantry_model::opcodes::NewJob;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

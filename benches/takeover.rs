@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Cell, Resource};
 use nix::sys::signal::Signal;
 use tokio::time::Instant;

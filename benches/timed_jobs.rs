@@ -5,9 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use tokio::time::Instant;
 
 /// One job of a batch is looked at for so long before its state is believed.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_engine::state::ClusterState;
 use gantry_model::config::AdminState;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 
 /// What a client knows of something.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

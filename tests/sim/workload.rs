@@ -9,9 +9,10 @@ use gantry_client::{Client, ClientError};
 use gantry_link::sim::Dice;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::{NewJob, WAIT_MAX};
-use gantry_model::opcodes::{OpCode, OpCommon, OpRequest, RebootType, ReplaceMode, TestNext};
+use gantry_model::messages::WAIT_MAX;
+use gantry_model::opcodes::{
+    JobStatus, NewJob, OpCode, OpCommon, OpRequest, RebootType, ReplaceMode, TestNext,
+};
 use gantry_wire::{AskError, ErrorChain, NotDelivered};
 use tokio::sync::watch;
 

@@ -3,8 +3,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
 use gantry_model::config::{AdminState, Disk, Instance, MirrorRole};
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
+use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, JobStatus, OpCode};
 use gantry_sim::world_name;
 use gantry_storage::fake::FakeDisk;
 

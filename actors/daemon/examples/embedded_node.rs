@@ -18,9 +18,8 @@ use gantry_client::views::InstanceView;
 use gantry_client::{Client, ClientConfig};
 use gantry_daemon::{Ending, InitOptions, NodeOptions, RunningNode, StateDir, init};
 use gantry_model::config::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
-use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::{InstanceCreate, OpRequest};
+use gantry_model::opcodes::{InstanceCreate, NewJob, OpRequest};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 
 /// How long the goodbye of the client may take.

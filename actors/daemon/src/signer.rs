@@ -13,9 +13,10 @@ use gantry_link::identity::{
     NONCE_BYTES, Trust,
 };
 use gantry_master::{CertificateSigner, SignError};
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
 use gantry_model::ids::KeyGeneration;
 use gantry_model::messages::ClusterKeyHanded;
+use gantry_model::names::SecretName;
 use gantry_runtime::Platform;
 use gantry_wire::Role;
 use uuid::Uuid;

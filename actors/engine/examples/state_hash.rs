@@ -14,9 +14,8 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial,
 };
-use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_wire::RequestId;

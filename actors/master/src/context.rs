@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gantry_engine::state::{Applied, ClusterState, Command};
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, ReignId};
 use gantry_model::messages::{ClusterKeyHanded, cluster_path};
+use gantry_model::names::SecretName;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, System};
 use gantry_store::{ProposeError, Snapshot, Store};

@@ -1,10 +1,9 @@
 //! Answers in the form that Ganeti's programs read (rows X43, X46).
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
-use crate::config::{COLLECTORS, Cluster, DISK_PARAMETERS, DiskTemplate, Node};
+use crate::config::disks::templates_in_ganeti;
+use crate::config::{COLLECTORS, Cluster, DISK_PARAMETERS, Node};
 use crate::messages::Fields;
 use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
 use crate::query::{Cell, FieldKind, Table};
@@ -71,13 +70,6 @@ pub fn backend(params: &BackendParams) -> Value {
     parameters(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
 }
 
-/// Ganeti's words for these templates, each once.
-#[must_use]
-pub fn templates<'a>(all: impl IntoIterator<Item = &'a DiskTemplate>) -> Value {
-    let mut seen = BTreeSet::new();
-    all.into_iter().map(|template| template.in_ganeti()).filter(|word| seen.insert(*word)).collect()
-}
-
 /// The 55 keys of `QueryClusterInfo`. The machine and the versions are those of this program.
 #[must_use]
 pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
@@ -124,7 +116,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("uuid", json!(cluster.uuid)),
         ("tags", json!(cluster.tags)),
         ("primary_ip_version", json!(set.primary_ip_version.unwrap_or(of_address))),
-        ("enabled_disk_templates", templates(&cluster.enabled_disk_templates)),
+        ("enabled_disk_templates", templates_in_ganeti(&cluster.enabled_disk_templates)),
         ("enabled_data_collectors", collectors(|it| json!(it.active))),
         ("data_collector_interval", collectors(|it| json!(u64::from(it.interval_s) * 1_000_000))),
     ];

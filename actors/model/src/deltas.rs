@@ -19,8 +19,8 @@ use crate::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, Revision, RunEpoch,
     Serial,
 };
-use crate::messages::NewJob;
 use crate::names::{GroupName, InstanceName};
+use crate::opcodes::NewJob;
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
 use crate::units::{MiB, Millis};

@@ -5,86 +5,10 @@ use serde_json::{Value, json};
 
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
-use crate::opcodes::OpRequest;
-use crate::progress::Progress;
+use crate::opcodes::{JobStatus, OpRequest};
+use crate::progress::{Activity, Progress};
 use crate::steps::{Act, PlanRecord, StepRecord};
 use crate::units::Timestamp;
-
-/// State of an opcode, and of a job (Q20).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum JobStatus {
-    /// Not begun.
-    Queued,
-    /// Waits for locks or for a node. Not durable: only the leader knows.
-    Waiting,
-    /// Asked to stop, has not stopped yet.
-    Canceling,
-    /// Has begun to act.
-    Running,
-    /// Stopped before it did anything.
-    Canceled,
-    /// Done.
-    Success,
-    /// Failed.
-    Error,
-}
-
-impl JobStatus {
-    /// All of them.
-    pub const ALL: [Self; 7] = [
-        Self::Queued,
-        Self::Waiting,
-        Self::Canceling,
-        Self::Running,
-        Self::Canceled,
-        Self::Success,
-        Self::Error,
-    ];
-
-    /// Ganeti's word.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Queued => "queued",
-            Self::Waiting => "waiting",
-            Self::Canceling => "canceling",
-            Self::Running => "running",
-            Self::Canceled => "canceled",
-            Self::Success => "success",
-            Self::Error => "error",
-        }
-    }
-
-    /// Whether nothing will change any more.
-    #[must_use]
-    pub fn is_final(self) -> bool {
-        matches!(self, Self::Canceled | Self::Success | Self::Error)
-    }
-
-    /// The state of a job from those of its opcodes, left to right (Q21).
-    #[must_use]
-    pub fn of_job(ops: impl IntoIterator<Item = Self>) -> Self {
-        let mut status = Self::Queued;
-        let mut all_success = true;
-        for op in ops {
-            all_success &= op == Self::Success;
-            match op {
-                Self::Success | Self::Queued => {}
-                Self::Waiting | Self::Running => status = op,
-                Self::Error | Self::Canceling | Self::Canceled => return op,
-            }
-        }
-        if all_success { Self::Success } else { status }
-    }
-}
-
-impl std::fmt::Display for JobStatus {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.as_str())
-    }
-}
 
 /// Kind of a line in a job's log (Q38).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -102,6 +26,24 @@ pub enum LogKind {
 }
 
 impl LogKind {
+    /// The kind that Ganeti uses for a line about the progress of this activity.
+    #[must_use]
+    pub fn of_progress(activity: Activity) -> Self {
+        match activity {
+            Activity::Wipe { .. }
+            | Activity::Copy { .. }
+            | Activity::Resync { .. }
+            | Activity::Dump { .. }
+            | Activity::Download => Self::Info,
+            Activity::LiveCopy
+            | Activity::Compare
+            | Activity::Migration
+            | Activity::Backup
+            | Activity::Restore
+            | Activity::RepositoryScan => Self::Message,
+        }
+    }
+
     /// Ours for information and warnings, which Ganeti tells as `message`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -299,29 +241,5 @@ impl JobRecord {
     pub fn summary(&self) -> String {
         let parts: Vec<String> = self.ops.iter().map(|op| op.input.op.summary()).collect();
         parts.join(",")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::JobStatus::{Canceled, Canceling, Error, Queued, Running, Success, Waiting};
-    use super::*;
-
-    // covers: Q21
-    #[test]
-    fn the_state_of_a_job_follows_its_opcodes_from_left_to_right() {
-        for (ops, expected) in [
-            (vec![], Success),
-            (vec![Queued, Queued], Queued),
-            (vec![Success, Queued], Queued),
-            (vec![Success, Waiting], Waiting),
-            (vec![Running, Queued], Running),
-            (vec![Success, Success], Success),
-            (vec![Success, Error, Queued], Error),
-            (vec![Canceling, Queued], Canceling),
-            (vec![Success, Canceled, Error], Canceled),
-        ] {
-            assert_eq!(JobStatus::of_job(ops.iter().copied()), expected, "{ops:?}");
-        }
     }
 }

@@ -6,6 +6,7 @@
 
 use std::str::FromStr;
 
+use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
 /// Longest name: the limit of DNS (RFC 1035), which scripts and hooks rely on.
@@ -138,6 +139,41 @@ names! {
     ImageName = "image name"
     /// Name of a repository of backups.
     RepositoryName = "repository name"
+}
+
+/// What a secret is called: `authority/<fingerprint>` for the key of an authority,
+/// `submission/<request id>/<job>/<opcode>` for the secret parameters of an opcode, by places in
+/// the submission. It is bound into the sealed form, so that one secret cannot be passed off as
+/// another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(transparent)]
+pub struct SecretName(pub String);
+
+impl SecretName {
+    /// Of the key of an authority, by the fingerprint of its certificate.
+    #[must_use]
+    pub fn authority(fingerprint: &str) -> Self {
+        Self(format!("authority/{fingerprint}"))
+    }
+
+    /// Of the key for values that are sealed where they stand, such as private parameters.
+    #[must_use]
+    pub fn data_key() -> Self {
+        Self("data-key".to_owned())
+    }
+
+    /// Of the secret parameters of an opcode. The submission gets its jobs' numbers too late.
+    #[must_use]
+    pub fn parameters(submission: RequestId, job: usize, op: usize) -> Self {
+        Self(format!("submission/{submission}/{job}/{op}"))
+    }
+}
+
+impl std::fmt::Display for SecretName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(&self.0)
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::ids::Revision;
 use crate::locks::LockMode;
-use crate::messages::NewJob;
+use crate::opcodes::NewJob;
 
 /// What a job would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

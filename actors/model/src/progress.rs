@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::LogKind;
-
 /// The state of one long operation. Its `Display` is the line for the job's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -77,24 +75,6 @@ impl Progress {
             u64::try_from(millis / 1000).unwrap_or(u64::MAX)
         });
         Self { seconds_left, ..self }
-    }
-
-    /// The kind of its line in the job's log, which is the one that Ganeti uses.
-    #[must_use]
-    pub fn log_kind(&self) -> LogKind {
-        match self.activity {
-            Activity::Wipe { .. }
-            | Activity::Copy { .. }
-            | Activity::Resync { .. }
-            | Activity::Dump { .. }
-            | Activity::Download => LogKind::Info,
-            Activity::LiveCopy
-            | Activity::Compare
-            | Activity::Migration
-            | Activity::Backup
-            | Activity::Restore
-            | Activity::RepositoryScan => LogKind::Message,
-        }
     }
 
     /// The percentage with this many decimals, rounded down. It is 0 until the total is known.

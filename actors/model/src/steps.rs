@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::deltas::ConfigDelta;
 use crate::errors::{Fault, FaultCode};
-use crate::hooks::{HookPhase, HookPlan};
+use crate::hook_plan::HookPlan;
+use crate::hooks::HookPhase;
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::locks::{LockMode, LockName};
 use crate::rpc::calls::{
@@ -274,6 +275,17 @@ pub enum StepResult {
     Done(CallOutcome),
     /// Failed.
     Failed(Fault),
+}
+
+impl StepResult {
+    /// With its outcome or its fault cut to the limits for a node's answer.
+    #[must_use]
+    pub fn shortened(self) -> Self {
+        match self {
+            Self::Done(outcome) => Self::Done(outcome.shortened()),
+            Self::Failed(fault) => Self::Failed(fault.shortened()),
+        }
+    }
 }
 
 /// A step in the journal of a job.

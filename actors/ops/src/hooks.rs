@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use gantry_engine::jobs::Next;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::hook_plan::{HookMoment, HookPlan, HookRun};
 use gantry_model::hooks::{
-    CONFIG_UPDATE, HOOKS_TIME, HOOKS_TIME_ALONE, HookFailure, HookMoment, HookPhase, HookPlan,
-    HookRun, HookScripts,
+    CONFIG_UPDATE, HOOKS_TIME, HOOKS_TIME_ALONE, HookFailure, HookPhase, HookScripts,
 };
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockChange, LockMode, LockName};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
 use gantry_model::config::os::OsDefinition;
-use gantry_model::config::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
 use gantry_model::config::{
     AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
     MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
@@ -17,7 +17,7 @@ use gantry_model::hooks::HookScripts;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
 };
-use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
+use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName, SecretName};
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::{
     BackendOverrides, BackendParams, HvOverrides, HypervisorKind, PrivateParams,

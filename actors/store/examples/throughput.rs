@@ -11,9 +11,8 @@ use futures_util::future::BoxFuture;
 use gantry_engine::state::{Applied, Command, InitCluster, STATE_LEVEL, STATE_LEVELS};
 use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
-use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::units::Timestamp;
 use gantry_store::{
     Compaction, DiskKind, Home, RaftReply, RaftRequest, RaftTiming, RaftTransport, Store,

@@ -9,8 +9,9 @@ use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
 use gantry_model::ids::Revision;
 use gantry_model::messages::USER_SOURCE;
-use gantry_model::opcodes::{OpCommon, OpRequest, Reason};
+use gantry_model::opcodes::{OpCommon, OpRequest};
 use gantry_model::query::Resource;
+use gantry_model::reasons::Reason;
 pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 use serde_json::Value;
 

@@ -1,8 +1,8 @@
 //! The past of a cluster, for people: the option `--at`, and events as lines of text.
 
 use gantry_model::ids::Revision;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{Event, Happening};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use gantry_model::transitions::TransitionCause;
 use jiff::tz::TimeZone;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{Dependency, OpRequest};
+use gantry_model::opcodes::{Dependency, JobStatus, OpRequest};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;

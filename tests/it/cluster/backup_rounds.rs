@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{OpCode, OpRequest};
+use gantry_model::opcodes::{JobStatus, OpCode, OpRequest};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster};
 use serde_json::{Value, json};

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
 use gantry_model::locks::LockName;
-use gantry_model::messages::{Canceled, NewJob, PriorityChanged};
-use gantry_model::opcodes::{Dependency, OpCommon, OpRequest};
+use gantry_model::messages::{Canceled, PriorityChanged};
+use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCommon, OpRequest};
 use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, MachineNumber, SimClient, SimCluster, ops};
 

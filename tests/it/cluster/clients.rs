@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};

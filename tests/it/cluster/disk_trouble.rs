@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use gantry_host::Verdict;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{InstanceReplaceDisks, OpCode, ReplaceMode};
+use gantry_model::opcodes::{InstanceReplaceDisks, JobStatus, OpCode, ReplaceMode};
 use gantry_runtime::simulate;
 use gantry_storage::fake::{FakeLink, FakeStore};
 use gantry_tests::{CrashPlan, MachineNumber, SimCluster, guests_write, ops};

@@ -3,9 +3,9 @@
 use gantry_engine::state::{FENCING, WATCHER};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
-use gantry_model::opcodes::{OpRequest, Reason};
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
+use gantry_model::reasons::Reason;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 

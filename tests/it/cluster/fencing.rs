@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gantry_engine::state::FENCING;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{ClusterSetParams, NodeSetParams};
+use gantry_model::opcodes::{ClusterSetParams, JobStatus, NodeSetParams};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, OOB_PROGRAM, SimCluster, ops};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gantry_link::quic::PEER_SILENCE;
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{NodeSetParams, OpCode, OpCommon, OpRequest, Reason};
+use gantry_model::opcodes::{JobStatus, NodeSetParams, OpCode, OpCommon, OpRequest};
+use gantry_model::reasons::Reason;
 use gantry_runtime::simulate;
 use gantry_store::Leadership;
 use gantry_tests::{MachineNumber, SimClient, SimCluster, ops};

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::hooks::HookFailure;
-use gantry_model::jobs::{JobStatus, LogKind};
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{NodeSetParams, OpCommon, OpRequest};
+use gantry_model::jobs::LogKind;
+use gantry_model::opcodes::{JobStatus, NewJob, NodeSetParams, OpCommon, OpRequest};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_tests::{CrashPlan, JobEnd, MachineNumber, SimCluster, ops};

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use gantry_model::config::{AdminState, JobPlacement};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{Canceled, StopLocally, local_path};
-use gantry_model::opcodes::{InstanceShutdown, OpCode, OpCommon, OpRequest, RebootType};
+use gantry_model::opcodes::{InstanceShutdown, JobStatus, OpCode, OpCommon, OpRequest, RebootType};
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};

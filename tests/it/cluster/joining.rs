@@ -8,7 +8,7 @@ use gantry_link::identity::{Door, Fingerprint, JoinToken};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{Join, TokenIssue};
-use gantry_model::opcodes::Reason;
+use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName, LockRow};
 use gantry_model::messages::{QueryLocks, locks_path};
-use gantry_model::opcodes::NodeSetParams;
+use gantry_model::opcodes::{JobStatus, NodeSetParams};
 use gantry_model::units::Timestamp;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::bootable;
@@ -145,7 +145,7 @@ fn a_job_that_needs_the_node_begins_while_an_instance_is_created_there() {
             client.wait(on_node).await.expect_success();
             let state = cluster.state();
             let creation_status = state.jobs.get(&creation).expect("submitted").status();
-            assert_eq!(creation_status, gantry_model::jobs::JobStatus::Running);
+            assert_eq!(creation_status, gantry_model::opcodes::JobStatus::Running);
             client.wait(creation).await.expect_success();
             cluster.assert_all_well().await;
         }

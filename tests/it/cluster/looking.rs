@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::{NewJob, WaitJob, cluster_path};
-use gantry_model::opcodes::TestDelay;
+use gantry_model::messages::{WaitJob, cluster_path};
+use gantry_model::opcodes::{JobStatus, NewJob, TestDelay};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
 use gantry_runtime::{TASKS_MAX, simulate};

@@ -4,8 +4,9 @@ use std::ffi::OsStr;
 use std::time::Duration;
 
 use gantry_host::Command;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterSetParams};
+use gantry_model::opcodes::{
+    ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterSetParams, JobStatus,
+};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster};
 

@@ -1,8 +1,7 @@
 //! Instances that another node takes over: while theirs is well, dead, or only thought to be dead.
 
 use gantry_hv::fake::FakeRunning;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, NodeSetParams};
+use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, JobStatus, NodeSetParams};
 use gantry_model::query::{Cell, Resource};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;

@@ -1,9 +1,8 @@
 //! A logical unit that panics costs its job, and nothing else.
 
 use gantry_model::fault_injection::{UNIT_STAGES, units_panic};
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::cluster_path;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 

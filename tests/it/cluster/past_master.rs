@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{StartLocally, StopLocally, local_path};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Cell, Resource};
 use gantry_model::units::Millis;
 use gantry_node::{CrashAt, CrashSpec};

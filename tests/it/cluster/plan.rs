@@ -1,8 +1,7 @@
 //! What a job would do is said without doing it.
 
 use gantry_model::locks::LockMode;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{InstanceStartup, OpCode, OpRequest};
+use gantry_model::opcodes::{InstanceStartup, NewJob, OpCode, OpRequest};
 use gantry_model::params::{GivenParams, ParamRef};
 use gantry_runtime::simulate;
 use gantry_storage::conformance::bootable;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::jobs::JobStatus;
 use gantry_model::oob::OobAction;
-use gantry_model::opcodes::{NodeSetParams, OobCommand};
+use gantry_model::opcodes::{JobStatus, NodeSetParams, OobCommand};
 use gantry_model::query::{Cell, Resource};
 use gantry_node::{CrashAt, CrashSpec};
 use gantry_runtime::simulate;

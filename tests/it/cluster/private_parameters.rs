@@ -3,8 +3,7 @@
 
 use gantry_client::ClientError;
 use gantry_model::errors::FaultCode;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::opcodes::{InstanceCreate, NewJob, OpCode};
 use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::Resource;
 use gantry_runtime::simulate;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::opcodes::{InstanceCreate, JobStatus};
 use gantry_model::query::{Cell, Resource};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use gantry_hv::fake::FakeEffect;
 use gantry_model::config::AdminState;
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::{OpRequest, RebootType};
+use gantry_model::opcodes::{JobStatus, OpRequest, RebootType};
 use gantry_storage::fake::FakeStoreEffect;
 use gantry_tests::{JobEnd, MachineNumber, SimCluster, ops};
 use tempfile::NamedTempFile;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gantry_model::config::JobPlacement;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::Canceled;
+use gantry_model::opcodes::JobStatus;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 

@@ -2,9 +2,7 @@
 //! ids beside names, urgencies.
 
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{OpRequest, PRIORITIES_SUBMITTED};
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, PRIORITIES_SUBMITTED};
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use serde_json::{Value, json};

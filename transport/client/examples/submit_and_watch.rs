@@ -19,9 +19,7 @@ use futures_util::future::try_join_all;
 use gantry_client::views::NodeView;
 use gantry_client::{Client, ClientConfig};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::query::ListedRole;
 use gantry_model::units::Millis;
 

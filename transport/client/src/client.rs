@@ -11,11 +11,12 @@ use gantry_model::locks::LockRow;
 use gantry_model::messages::{
     ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, FAILOVER_WAIT, Fields,
-    FlightRow, FoundTag, LinkTable, MasterFailover, NewJob, PauseWatcher, PlanJob, PriorityChanged,
+    FlightRow, FoundTag, LinkTable, MasterFailover, PauseWatcher, PlanJob, PriorityChanged,
     QueryActors, QueryCluster, QueryFields, QueryFlight, QueryJobs, QueryLinks, QueryLocks,
     QueryTable, ReadConsole, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
     WHOLE_JOBS_MAX, WriteConsole, cluster_path, locks_path,
 };
+use gantry_model::opcodes::NewJob;
 use gantry_model::plan::JobPlan;
 use gantry_model::query::{Pattern, Resource, Table};
 use gantry_model::rpc::calls::{instance_path, node_path};

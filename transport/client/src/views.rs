@@ -6,8 +6,8 @@
 
 use gantry_model::config::{Address, AdminState, AllocPolicy, DiskTemplate, Subnet};
 use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
-use gantry_model::jobs::JobStatus;
 use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{InstanceStatus, ListedRole, Resource};
 use gantry_model::units::MiB;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob, cluster_path};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Millis;
 
 use crate::patience::Attempts;

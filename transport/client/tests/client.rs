@@ -13,9 +13,9 @@ use gantry_client::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobStatus, LogKind, LogLine};
-use gantry_model::messages::{JobChange, NewJob, QueryTable, SubmitJobs, WaitJob};
-use gantry_model::opcodes::TestDelay;
+use gantry_model::jobs::{LogKind, LogLine};
+use gantry_model::messages::{JobChange, QueryTable, SubmitJobs, WaitJob};
+use gantry_model::opcodes::{JobStatus, NewJob, TestDelay};
 use gantry_model::query::{Cell, FieldDef, Filter, Resource, Table};
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};

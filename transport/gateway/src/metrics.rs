@@ -137,7 +137,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
         ["name", "pnode", "oper_state", "admin_state", "be/vcpus", "be/maxmem", "disk_usage"];
     let instances = client.query(Resource::Instance, &fields, &[]).await?;
     let jobs = tables::objects(client.query(Resource::Job, &["status"], &[]).await?);
-    let statuses = gantry_model::jobs::JobStatus::ALL.map(|it| it.as_str());
+    let statuses = gantry_model::opcodes::JobStatus::ALL.map(|it| it.as_str());
     let jobs = counted("status", &statuses, jobs.map(|it| text(&it["status"])));
     let findings = client.health(None).await?.parts.into_iter().flat_map(|part| part.findings);
     let severities = ["warning", "error"];

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use gantry_client::Client;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
-use gantry_model::opcodes::{Expected, OpCode, OpRequest, Reason};
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{Expected, NewJob, OpCode, OpRequest};
 use gantry_model::query::Resource;
+use gantry_model::reasons::Reason;
 use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};

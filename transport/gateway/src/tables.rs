@@ -6,9 +6,8 @@ use gantry_client::Client;
 use gantry_model::compat;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{ChangeQueue, Fields, QueryTable, WaitJob, cluster_path};
-use gantry_model::opcodes::BackupQuery;
+use gantry_model::opcodes::{BackupQuery, JobStatus};
 use gantry_model::query::{
     Cell, Comparison, FieldDef, FieldKind, Filter, FilterValue, Resource, Table,
 };
@@ -249,7 +248,7 @@ pub(crate) fn job_filter(
         .map_err(|_| Refusal::bad("reason must be a list of [source, text, nanoseconds]"))?;
     let trail = trail.into_iter().flatten();
     let trail =
-        trail.map(|(source, text, at_ns)| gantry_model::opcodes::Reason { source, text, at_ns });
+        trail.map(|(source, text, at_ns)| gantry_model::reasons::Reason { source, text, at_ns });
     let own = crate::submit::reason(gantry_model::messages::USER_SOURCE, author);
     let filter = JobFilter {
         uuid,

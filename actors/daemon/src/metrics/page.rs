@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use gantry_host::own_memory_bytes;
 use gantry_model::config::AdminState;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::rpc::report::GuestState;
 use gantry_store::Store;
 use gantry_wire::Role;

@@ -2,10 +2,10 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus, LogKind, OpRecord};
+use gantry_model::jobs::{JobRecord, LogKind, OpRecord};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::WaitReason;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{JobStatus, OpRequest};
 use gantry_model::steps::{Act, Direction, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 

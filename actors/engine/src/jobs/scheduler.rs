@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::messages::WaitReason;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{JobStatus, OpCode};
 
 use super::filters::{Bucket, Verdict, verdict};
 use super::slots::{Lane, Slots};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus, LogKind, LogLine, OpRecord};
+use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};

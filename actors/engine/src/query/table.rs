@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{ClusterInfo, Fields};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{
     Cell, FieldDef, FieldKind, Filter, FilterValue, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource,
     Table, TablePlace,

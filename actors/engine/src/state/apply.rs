@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::config::trust::{SealedSecret, SecretName};
+use gantry_model::config::trust::SealedSecret;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
-use gantry_model::jobs::{JobRecord, JobStatus, OpRecord};
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::jobs::{JobRecord, OpRecord};
+use gantry_model::names::SecretName;
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::config::trust::{SealedSecret, SecretName};
+use gantry_model::config::trust::SealedSecret;
 use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId};
-use gantry_model::jobs::{JobStatus, LogKind};
+use gantry_model::jobs::LogKind;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::messages::NewJob;
+use gantry_model::names::SecretName;
+use gantry_model::opcodes::{JobStatus, NewJob};
 use gantry_model::progress::Progress;
 use gantry_model::steps::{PlanRecord, Step, StepResult};
 use gantry_model::transitions::GuestSeen;
@@ -238,7 +239,7 @@ impl JobFact {
         Self::Log {
             op_idx,
             at,
-            kind: progress.log_kind(),
+            kind: LogKind::of_progress(progress.activity),
             text: progress.to_string(),
             progress: Some(Box::new(progress)),
         }

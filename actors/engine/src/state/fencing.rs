@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, JobStatus};
-use gantry_model::messages::NewJob;
+use gantry_model::jobs::JobRecord;
 use gantry_model::names::NodeName;
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
-    ClusterSetParams, Dependency, InstanceFailover, OobCommand, OpCode, OpCommon, OpRequest,
-    Reason, SHUTDOWN_TIMEOUT,
+    ClusterSetParams, Dependency, InstanceFailover, JobStatus, NewJob, OobCommand, OpCode,
+    OpCommon, OpRequest, SHUTDOWN_TIMEOUT,
 };
+use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;

@@ -50,7 +50,7 @@ pub(crate) use find::{not_found, unknown};
 use gantry_model::config::backups::Repository;
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::config::replicas::ReplicaSet;
-use gantry_model::config::trust::{ClusterTrust, SealedSecret, SecretName};
+use gantry_model::config::trust::{ClusterTrust, SealedSecret};
 use gantry_model::config::{
     Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
 };
@@ -59,7 +59,7 @@ use gantry_model::ids::{
 };
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::names::{InstanceName, NodeName, RepositoryName};
+use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::params::PrivateParams;
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_wire::{CodecError, RequestId};

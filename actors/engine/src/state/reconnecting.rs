@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{InstanceActivateDisks, OpCommon, OpRequest, Reason};
+use gantry_model::opcodes::{InstanceActivateDisks, NewJob, OpCommon, OpRequest};
+use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;

@@ -11,9 +11,9 @@ use gantry_model::config::backups::{REPOSITORIES_MAX, Repository, RepositoryChan
 use gantry_model::config::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::JobRecord;
-use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, RepositoryName};
-use gantry_model::opcodes::{BackupCreate, BackupPrune, OpCode, OpCommon, OpRequest, Reason};
+use gantry_model::opcodes::{BackupCreate, BackupPrune, NewJob, OpCode, OpCommon, OpRequest};
+use gantry_model::reasons::Reason;
 use gantry_model::units::Timestamp;
 
 use super::ClusterState;

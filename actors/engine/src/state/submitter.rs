@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
-use gantry_model::opcodes::OpRequest;
+use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{NewJob, OpRequest};
 
 use super::{ClusterState, FENCING, UNFINISHED_JOBS_MAX, WATCHER};
 

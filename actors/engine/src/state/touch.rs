@@ -3,7 +3,8 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::units::Timestamp;
 
 use super::apply::end_unfinished_ops;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use gantry_model::config::trust::{
     AuthorityRecord, ClusterTrust, Distrust, IssuedRecord, RetiringAuthority, SealedSecret,
-    SecretName, TrustChange,
+    TrustChange,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid};
+use gantry_model::names::SecretName;
 
 use super::ClusterState;
 use super::config::refuse;

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use gantry_model::config::Instance;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::jobs::{JobRecord, JobStatus};
-use gantry_model::messages::NewJob;
+use gantry_model::jobs::JobRecord;
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceStartup, OpCode, OpCommon, OpRequest, Reason};
+use gantry_model::opcodes::{InstanceStartup, JobStatus, NewJob, OpCode, OpCommon, OpRequest};
+use gantry_model::reasons::Reason;
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;

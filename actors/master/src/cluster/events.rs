@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use gantry_engine::state::{ClusterState, HistoryEvent, HistoryRecord, author_of};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Revision};
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{
     EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
 };
+use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Earlier;
 

@@ -10,11 +10,11 @@ use std::rc::Rc;
 use gantry_engine::state::Command;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{
     CANCEL_WAIT, CancelJob, Canceled, ChangeJobPriority, JobTouched, PriorityChanged, job_path,
 };
-use gantry_model::opcodes::{PRIORITY_HIGHEST, PRIORITY_LOWEST};
+use gantry_model::opcodes::{JobStatus, PRIORITY_HIGHEST, PRIORITY_LOWEST};
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;

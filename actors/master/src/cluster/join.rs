@@ -11,12 +11,12 @@ use gantry_model::config::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, JobStatus};
-use gantry_model::messages::{
-    CancelJob, Join, Joined, NewJob, TokenIssue, TokenIssued, cluster_path,
-};
+use gantry_model::jobs::JobRecord;
+use gantry_model::messages::{CancelJob, Join, Joined, TokenIssue, TokenIssued, cluster_path};
 use gantry_model::names::{NAME_BYTES_MAX, NodeName};
-use gantry_model::opcodes::{NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED};
+use gantry_model::opcodes::{
+    JobStatus, NewJob, NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED,
+};
 use gantry_model::units::Timestamp;
 use gantry_ops::{check_readd, check_terms};
 use gantry_runtime::{Context, Handler, Reply};

@@ -36,7 +36,7 @@ use gantry_engine::query::{Picture, Sightings};
 use gantry_engine::state::{ClusterState, Reconnecting, Watcher};
 use gantry_model::fault_injection;
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, JobStatus, follow_ups};
+use gantry_model::jobs::{JobRecord, follow_ups};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
@@ -46,7 +46,7 @@ use gantry_model::messages::{
     QueryNews, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
     TokenIssue, WaitJob, WaitReason, job_path,
 };
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
 use gantry_wire::TraceId;
 use query_pool::Questions;

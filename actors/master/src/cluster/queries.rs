@@ -11,12 +11,13 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{
     ActorRow, ClusterInfo, Fields, FoundTag, QueryActors, QueryCluster, QueryFields, QueryJobs,
     QueryLocks, QueryTable, SearchTags, Versions, WHOLE_JOBS_MAX,
 };
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Resource, Table, TablePlace};
 use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{Context, Delivery, Handler, LocalRef, Reply};

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::config::trust::{SealedSecret, SecretName};
+use gantry_model::config::trust::SealedSecret;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::NewJob;
+use gantry_model::names::SecretName;
+use gantry_model::opcodes::NewJob;
 use gantry_model::params::PrivateParams;
 use gantry_wire::RequestId;
 

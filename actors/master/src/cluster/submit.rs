@@ -11,9 +11,8 @@ use std::time::Duration;
 use gantry_engine::state::{Applied, ClusterState, Command, NotPermitted};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::{NewJob, SubmitJobs};
-use gantry_model::opcodes::{Dependency, OpCode, PRIORITIES_SUBMITTED};
+use gantry_model::messages::SubmitJobs;
+use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCode, PRIORITIES_SUBMITTED};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::{RequestId, TraceId};
 

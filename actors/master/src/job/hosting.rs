@@ -19,9 +19,10 @@ use gantry_engine::state::{HolderRequests, JobFact};
 use gantry_model::config::JobPlacement;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::messages::{JobTouched, WaitReason};
+use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{
     Actor, Context, Handler, LocalRef, Protocol, Reply, SpawnError, SpawnOptions, System, Thread,
 };

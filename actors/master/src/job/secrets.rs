@@ -2,9 +2,10 @@
 
 use gantry_model::config::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
-use gantry_model::config::trust::{SecretName, TrustChange};
+use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::names::SecretName;
 use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::rpc::calls::{BackupAction, NodeCall};
 use gantry_model::rpc::facts::{Fact, FactQuery};

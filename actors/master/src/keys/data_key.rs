@@ -11,9 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_engine::state::ClusterState;
 use gantry_link::identity::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES};
 use gantry_model::config::disks::SharedSecret;
-use gantry_model::config::trust::{SecretName, TrustChange};
+use gantry_model::config::trust::TrustChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::KeyGeneration;
+use gantry_model::names::SecretName;
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, PrivateValue};
 

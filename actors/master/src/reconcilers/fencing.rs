@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use gantry_engine::state::{Fencing, FencingEffect};
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{GatherFacts, NewJob, SubmitJobs, cluster_path};
+use gantry_model::messages::{GatherFacts, SubmitJobs, cluster_path};
 use gantry_model::names::NodeName;
+use gantry_model::opcodes::NewJob;
 use gantry_model::rpc::calls::node_path;
 use gantry_wire::RequestId;
 

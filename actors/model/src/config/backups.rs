@@ -7,8 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Capture;
-use crate::config::trust::SecretName;
-use crate::names::{InstanceName, RepositoryName};
+use crate::names::{InstanceName, RepositoryName, SecretName};
 use crate::params::{PrivateParams, SecretParams};
 use crate::units::{MiB, Timestamp};
 

@@ -9,8 +9,8 @@ use crate::config::{
 };
 use crate::ids::{ClusterUuid, NodeUuid, Serial};
 use crate::names::{ClusterName, NodeName};
-use crate::opcodes::Reason;
 use crate::params::{BackendParams, HypervisorDefaults, HypervisorKind};
+use crate::reasons::Reason;
 use crate::units::{CLOCK_SLACK, Millis, Timestamp};
 
 /// Cluster-wide configuration.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::disks::{DiskLocation, DiskTemplate};
 use crate::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use crate::names::InstanceName;
+use crate::params::KvmParams;
 use crate::units::MiB;
 
 /// Most disks of an instance (row H146): Ganeti's limit (constant MAX_DISKS), on which names such
@@ -190,6 +191,17 @@ impl FirmwareDisk {
         match self {
             Self::Variables => "UEFI's variables",
             Self::Tpm => "the TPM's state",
+        }
+    }
+}
+
+impl KvmParams {
+    /// Whether the machine has the part whose state is on this disk.
+    #[must_use]
+    pub fn uses(&self, disk: FirmwareDisk) -> bool {
+        match disk {
+            FirmwareDisk::Variables => self.has_uefi(),
+            FirmwareDisk::Tpm => self.tpm,
         }
     }
 }

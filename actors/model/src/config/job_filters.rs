@@ -8,8 +8,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{FilterUuid, JobId};
-use crate::opcodes::Reason;
 use crate::query::Filter;
+use crate::reasons::Reason;
 use crate::text::as_text;
 
 /// Most filters. Each is tried on every new job; sites have a handful.

@@ -26,14 +26,6 @@ pub struct Metadata {
     pub private: PrivateParams,
 }
 
-impl crate::opcodes::NicRequest {
-    /// Whether it asks for a communication interface.
-    #[must_use]
-    pub fn is_for_communication(&self) -> bool {
-        self.name.as_ref().is_some_and(|name| name.starts_with(NIC_PREFIX))
-    }
-}
-
 impl Nic {
     /// Whether it leads to the metadata service.
     #[must_use]

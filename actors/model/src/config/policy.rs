@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::config::DiskTemplate;
+use crate::config::disks::templates_in_ganeti;
 
 /// One number for each thing that a policy counts; sizes in MiB (P2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -280,7 +281,7 @@ impl InstancePolicy {
         json!({
             "minmax": self.bounds.iter().map(bounds).collect::<Vec<_>>(),
             "std": spec(&self.std),
-            "disk-templates": crate::compat::templates(&self.disk_templates),
+            "disk-templates": templates_in_ganeti(&self.disk_templates),
             "vcpu-ratio": self.vcpu_ratio,
             "spindle-ratio": self.spindle_ratio,
         })

@@ -10,28 +10,21 @@ use crate::config::trust::Distrust;
 use crate::config::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
 use crate::errors::Fault;
 use crate::ids::{ClusterUuid, FilterUuid, JobId, NodeUuid, ReignId, Revision};
-use crate::jobs::{JobRecord, JobStatus, LogLine};
+use crate::jobs::{JobRecord, LogLine};
 use crate::levels::{LevelStanding, Levels};
 use crate::messages::WaitReason;
 use crate::messages::node::ActorRow;
 use crate::names::NodeName;
-use crate::opcodes::{OpRequest, Reason};
+use crate::opcodes::{JobStatus, NewJob};
 use crate::plan::JobPlan;
 use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TablePlace};
+use crate::reasons::Reason;
 use crate::rpc::report::ReportEvent;
 use crate::units::{Millis, Timestamp};
 
 /// Longest wait for a change of a job in one message (row Q37 has 89 s; ours is shorter than any
 /// idle time-out of a link). A client waits longer by asking again.
 pub const WAIT_MAX: Duration = Duration::from_secs(30);
-
-/// A job to be made.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct NewJob {
-    /// Its opcodes; at least one.
-    pub ops: Vec<OpRequest>,
-}
 
 /// Makes jobs. Answered when they are durable, each with its id or its refusal (Q50).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
 use crate::ids::{JobId, Revision};
-use crate::jobs::JobStatus;
+use crate::opcodes::JobStatus;
 use crate::plan::PlannedChange;
 use crate::transitions::TransitionCause;
 use crate::units::Timestamp;

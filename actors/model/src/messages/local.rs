@@ -12,6 +12,7 @@ use crate::ids::{InstanceUuid, NodeUuid, ReignId, RunEpoch};
 use crate::names::{InstanceName, NodeName};
 use crate::params::HypervisorKind;
 use crate::rpc::report::GuestState;
+use crate::rpc::size_limits::{DETAIL_BYTES_MAX, cut};
 use crate::units::{Millis, Timestamp};
 
 /// Asks a node which guests run or are known there.
@@ -120,6 +121,17 @@ pub struct LocalAct {
     pub forced: bool,
     /// How it ended.
     pub end: LocalActEnd,
+}
+
+impl LocalAct {
+    /// With a short reason if it has failed.
+    #[must_use]
+    pub fn shortened(mut self) -> Self {
+        if let LocalActEnd::Failed(reason) = &mut self.end {
+            cut(reason, DETAIL_BYTES_MAX);
+        }
+        self
+    }
 }
 
 /// What can be done past the master.

@@ -18,7 +18,7 @@ mod wait_reason;
 pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, FAILOVER_WAIT, Fields, FoundTag,
-    JobChange, JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding, NewJob,
+    JobChange, JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding,
     PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryHealth,
     QueryJobs, QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue,
     TokenIssued, Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::PARAMETER_DEFAULT;
+use crate::config::metadata::NIC_PREFIX;
 use crate::config::{
     AddressError, DiskMode, DiskTemplate, NicMode, NicOverrides, OrDefault, OrNone,
 };
@@ -153,6 +154,12 @@ pub struct NicRequest {
 }
 
 impl NicRequest {
+    /// Whether it asks for a communication interface.
+    #[must_use]
+    pub fn is_for_communication(&self) -> bool {
+        self.name.as_ref().is_some_and(|name| name.starts_with(NIC_PREFIX))
+    }
+
     /// The parameters of an interface that had `own` before.
     #[must_use]
     pub fn nicparams_over(&self, own: &NicOverrides) -> NicOverrides {

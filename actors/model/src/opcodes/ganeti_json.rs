@@ -17,12 +17,13 @@ use super::field::Field;
 use super::request::id_field;
 use super::{
     Dependency, Expected, InstanceCreate, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT,
-    PRIORITIES_SUBMITTED, Reason,
+    PRIORITIES_SUBMITTED,
 };
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
-use crate::jobs::JobStatus;
 use crate::names::{InstanceName, NodeName};
+use crate::opcodes::JobStatus;
 use crate::params::{GivenParams, PrivateParams, REDACTED};
+use crate::reasons::Reason;
 
 /// Why a document is no opcode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,6 +8,7 @@ mod backup;
 mod cluster;
 mod declare;
 mod devices;
+mod disk_options;
 mod disks;
 mod field;
 mod ganeti_json;
@@ -21,6 +22,7 @@ mod queries;
 mod repository;
 mod request;
 mod results;
+mod status;
 mod tags;
 mod test;
 mod verify;
@@ -35,6 +37,7 @@ use declare::{Lacking, Parameters};
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
+pub use disk_options::DiskOptionError;
 pub use disks::{
     ExtStorageDiagnose, InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove,
     InstanceRecreateDisks, InstanceRelocate, InstanceRemoveSnapshot, InstanceReplaceDisks,
@@ -71,8 +74,8 @@ pub use repository::{
     RepositoryRemove, RepositorySet,
 };
 pub use request::{
-    Dependency, Expected, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
-    PRIORITY_LOWEST, Reason,
+    Dependency, Expected, NewJob, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
+    PRIORITY_LOWEST,
 };
 pub use results::{
     ActivatedDisk, BatchAllocation, CommandOutput, DiskCheck, ExportEntry, ExportStatus,
@@ -82,6 +85,7 @@ pub use results::{
 use serde::{Deserialize, Serialize};
 #[cfg(test)]
 use serde_json::{Map, Value, json};
+pub use status::JobStatus;
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
@@ -95,9 +99,8 @@ pub use verify::{
 };
 
 use crate::config::backups::{BackupInfo, Repository};
-use crate::config::trust::SecretName;
 use crate::levels::LEVEL_FIRST;
-use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
+use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName, SecretName};
 pub use crate::params::PARAMETER_DEFAULT;
 use crate::params::SecretParams;
 

@@ -5,8 +5,9 @@ use serde_json::{Map, Value, json};
 
 use super::OpCode;
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
-use crate::jobs::JobStatus;
 use crate::names::{InstanceName, NodeName};
+use crate::opcodes::JobStatus;
+use crate::reasons::Reason;
 
 /// Highest urgency of a job (row Q30); lower numbers are more urgent.
 pub const PRIORITY_HIGHEST: i8 = -20;
@@ -16,18 +17,6 @@ pub const PRIORITY_LOWEST: i8 = 19;
 /// The urgencies that may be submitted (O93): high, normal, low. Others come by changing that of a
 /// job, which is asked of the few that need it.
 pub const PRIORITIES_SUBMITTED: [i8; 3] = [-10, 0, 10];
-
-/// One entry of a reason trail: source, text, nanoseconds since 1970 (O96).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Reason {
-    /// Such as `gnt:client:gnt-instance`.
-    pub source: String,
-    /// Free text.
-    pub text: String,
-    /// When, in nanoseconds since 1970.
-    pub at_ns: u64,
-}
 
 /// A dependency on another job (O94, Q33).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -233,4 +222,12 @@ impl<T: Into<OpCode>> From<T> for OpRequest {
     fn from(op: T) -> Self {
         Self { op: op.into(), common: OpCommon::default() }
     }
+}
+
+/// A job to be made.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NewJob {
+    /// Its opcodes; at least one.
+    pub ops: Vec<OpRequest>,
 }

@@ -7,7 +7,6 @@ use super::value::ParamKind::{
     CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token,
 };
 use super::value::{ANY_NUMBER, ParamRef, ParamType};
-use crate::config::FirmwareDisk;
 use crate::params::{
     BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, Firmware, GraphicsCard,
     KvmFlag, MigrationMode, NicType, RebootBehavior, ScsiController, SecurityModel,
@@ -204,15 +203,6 @@ impl KvmParams {
     #[must_use]
     pub fn has_uefi(&self) -> bool {
         self.firmware != Firmware::Bios
-    }
-
-    /// Whether the machine has the part whose state is on this disk.
-    #[must_use]
-    pub fn uses(&self, disk: FirmwareDisk) -> bool {
-        match disk {
-            FirmwareDisk::Variables => self.has_uefi(),
-            FirmwareDisk::Tpm => self.tpm,
-        }
     }
 
     /// Whether the guest may begin on another node before all its memory is there.

@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::PrivateParams;
-use crate::config::trust::SecretName;
+use crate::names::SecretName;
 
 /// Parameters of one opcode.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

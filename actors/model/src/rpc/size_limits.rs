@@ -8,12 +8,10 @@
 use crate::config::exports::CONFIG_BYTES_MAX;
 use crate::errors::{Fault, FaultDetail};
 use crate::hooks::HookFailure;
-use crate::messages::{LocalAct, LocalActEnd};
 use crate::oob::OobAnswer;
 use crate::rpc::calls::{CallAnswer, CallOutcome};
 use crate::rpc::facts::Fact;
 use crate::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
-use crate::steps::StepResult;
 use crate::storage_units::VolumeReport;
 use crate::verify::{DiskDefect, Examination};
 
@@ -30,7 +28,7 @@ const TEXT_COST_BYTES: usize = 32;
 
 /// A text that is kept of each guest or hypervisor, such as a version. Lower cuts the reason why a
 /// guest cannot be read, higher multiplies by the number of guests.
-const DETAIL_BYTES_MAX: usize = 2 * 1024;
+pub(crate) const DETAIL_BYTES_MAX: usize = 2 * 1024;
 
 /// Most guests of one node. The largest test has 20,000; lower hides guests of such a node from
 /// lists, higher lets a node that invents guests take more of the master's memory.
@@ -49,7 +47,8 @@ const VOLUMES_MAX: usize = 2 * GUESTS_MAX;
 /// Ends a text that was cut.
 const CUT: &str = " [cut off]";
 
-fn cut(text: &mut String, bytes_max: usize) {
+/// Truncates a text that is longer than `bytes_max`, and marks it as truncated.
+pub(crate) fn cut(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
         text.push_str(CUT);
@@ -134,17 +133,6 @@ impl CallOutcome {
             Room::new().list(items, |room, (item, _)| room.text(item));
         }
         self
-    }
-}
-
-impl StepResult {
-    /// Cut as what is in it.
-    #[must_use]
-    pub fn shortened(self) -> Self {
-        match self {
-            Self::Done(outcome) => Self::Done(outcome.shortened()),
-            Self::Failed(fault) => Self::Failed(fault.shortened()),
-        }
     }
 }
 
@@ -292,17 +280,6 @@ impl ReportEvent {
             Self::Info(info) => info.shorten(),
             Self::Guest(guest) => cut(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Gone { .. } => {}
-        }
-        self
-    }
-}
-
-impl LocalAct {
-    /// With a short reason if it has failed.
-    #[must_use]
-    pub fn shortened(mut self) -> Self {
-        if let LocalActEnd::Failed(reason) = &mut self.end {
-            cut(reason, DETAIL_BYTES_MAX);
         }
         self
     }

@@ -4,7 +4,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::hooks::{HookPlan, HookRun};
+use gantry_model::hook_plan::{HookPlan, HookRun};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};

@@ -371,7 +371,7 @@ const START: &str = "
 fn a_refusal_is_shown_as_ganetis() {
     let record = OpRecord {
         input: samples::startup().into(),
-        status: gantry_model::jobs::JobStatus::Error,
+        status: gantry_model::opcodes::JobStatus::Error,
         result: None,
         fault: Some(Fault::denied_by(vec![denial(1)])),
         log: Vec::new(),

@@ -10,10 +10,9 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::messages::NewJob;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::{
-    InstanceFailover, InstanceMigrate, InstanceReplaceDisks, OpCode, SHUTDOWN_TIMEOUT,
+    InstanceFailover, InstanceMigrate, InstanceReplaceDisks, NewJob, OpCode, SHUTDOWN_TIMEOUT,
 };
 use gantry_model::rpc::facts::{FactQuery, Facts};
 

@@ -2,8 +2,7 @@
 //! and checks everything again.
 
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{NewJob, OpRequest};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use gantry_engine::state::{Applied, Command};
 use gantry_model::ids::{JobId, ReignId};
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_store::disk::FaultyDisk;
 use gantry_store::{Archived, Compaction, Store, StoreConfig};
 

@@ -5,9 +5,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::{JobEnd, Place, follow};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{Dependency, OpRequest, TestDelay, TestJqueue};
+use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpRequest, TestDelay, TestJqueue};
 use gantry_model::units::Millis;
 use serde_json::json;
 

@@ -7,8 +7,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_framework::jobs::{Submitted, end_many};
 use gantry_framework::options::{DryRunArgs, OpOptions, Priority, SubmitArgs};
 use gantry_framework::parse::number::whole_number;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{NewJob, OpRequest};
 use gantry_model::units::Timestamp;
 use serde_json::Value;
 

@@ -11,8 +11,8 @@ use gantry_framework::options::{ListArgs, UnitsArgs};
 use gantry_framework::output::cells::format_answer;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::Canceled;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use serde_json::json;
 

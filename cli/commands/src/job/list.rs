@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::listing::{Listing, list};
 use gantry_framework::options::{FilterArgs, ListArgs, UnitsArgs};
 use gantry_framework::parse::filter::{NamedBy, wanted};
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{Filter, FilterValue, Resource};
 
 pub(super) const DEFAULT_FIELDS: [&str; 3] = ["id", "status", "summary"];

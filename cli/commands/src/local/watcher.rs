@@ -9,13 +9,13 @@ use gantry_framework::error::{CommandError, CommandErrorKind};
 use gantry_framework::jobs::{JobEnd, run_quietly};
 use gantry_framework::options::Priority;
 use gantry_framework::parse::duration::parse_duration;
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{
-    GroupVerifyDisks, InstanceActivateDisks, InstanceStartup, OpRequest, Reason,
+    GroupVerifyDisks, InstanceActivateDisks, InstanceStartup, JobStatus, OpRequest,
 };
 use gantry_model::query::{InstanceStatus, Resource};
+use gantry_model::reasons::Reason;
 use gantry_model::units::Millis;
 use serde::Deserialize;
 use serde_json::json;

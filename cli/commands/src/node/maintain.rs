@@ -14,10 +14,9 @@ use gantry_framework::jobs::{end_many, run_one};
 use gantry_framework::options::{OpOptions, SubmitArgs};
 use gantry_framework::output::table::{Column, format_table};
 use gantry_model::config::AdminState;
-use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
-    EvacuationMode, InstanceFailover, InstanceMigrate, NodeEvacuate, NodeSetParams, OpCode,
+    EvacuationMode, InstanceFailover, InstanceMigrate, NewJob, NodeEvacuate, NodeSetParams, OpCode,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
 };
 use gantry_model::query::{ListedRole, Resource};

@@ -15,7 +15,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::program::Program;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -9,18 +9,18 @@ use futures_util::FutureExt as _;
 use gantry_client::{Client, InProcess};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, Revision};
-use gantry_model::jobs::{JobRecord, JobStatus, LogKind, LogLine, OpRecord};
+use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
 use gantry_model::locks::LockMode;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
-    ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher,
-    PlanJob, PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
+    ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
+    PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
     QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable,
     ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
     WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
+use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
 use gantry_model::plan::{ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
 use gantry_model::rpc::calls::Ran;

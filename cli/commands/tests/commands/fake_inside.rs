@@ -6,7 +6,6 @@ use bytes::Bytes;
 use gantry_model::config::trust::IssuedRecord;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, RunEpoch};
-use gantry_model::jobs::JobStatus;
 use gantry_model::locks::{LockLevel, LockMode, LockName, LockRow};
 use gantry_model::messages::{
     ActorRow, CancelJob, Canceled, CertificateRow, ConsoleChunk, ExportState, FlightRow,
@@ -15,6 +14,7 @@ use gantry_model::messages::{
     StopLocally, WriteLocalConsole,
 };
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{Millis, Timestamp};

@@ -4,8 +4,7 @@ use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::follow_ups;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{InstanceSetParams, OpRequest, ParameterChange};
+use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, ParameterChange};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 

@@ -1,7 +1,6 @@
 //! One job: submit it, and wait for it unless asked not to.
 
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{InstanceSetParams, OpRequest, Operation};
+use gantry_model::opcodes::{InstanceSetParams, NewJob, OpRequest, Operation};
 use serde_json::json;
 
 use super::plan::show_plans;

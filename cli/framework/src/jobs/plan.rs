@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{NewJob, OpCode};
 use gantry_model::plan::{JobPlan, OpPlan, PlannedChange, PlannedStep};
 use serde_json::{Value, json};
 

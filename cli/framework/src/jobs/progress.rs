@@ -6,10 +6,10 @@ use std::time::Duration;
 use gantry_client::Client;
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobStatus, LogKind, LogLine};
+use gantry_model::jobs::{LogKind, LogLine};
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{JobChange, WAIT_MAX, WaitReason};
-use gantry_model::opcodes::Operation;
+use gantry_model::opcodes::{JobStatus, Operation};
 use serde_json::{Value, json};
 
 use super::status_line::{Place, StatusLine};

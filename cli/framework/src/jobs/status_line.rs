@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::JobStatus;
 use tokio::time::{Instant, sleep_until};
 
 use crate::context::Context;

@@ -17,11 +17,10 @@ use gantry_framework::options::OpOptions;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::opcodes::{Expected, OpRequest, Reason};
+use gantry_model::opcodes::{Expected, JobStatus, NewJob, OpRequest};
 use gantry_model::query::{DiskHealth, Resource};
+use gantry_model::reasons::Reason;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

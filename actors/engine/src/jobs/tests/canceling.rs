@@ -3,8 +3,8 @@
 use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::jobs::JobStatus;
 use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::steps::Step;
 
 use super::super::{CallEnd, JobEffect, JobEvent};

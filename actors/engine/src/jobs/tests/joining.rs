@@ -1,8 +1,8 @@
 //! Changes of the configuration, and what follows them, in one entry.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::JobStatus;
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::steps::{Direction, Step};
 
 use super::super::join::JOINED_MAX;

@@ -24,10 +24,8 @@ use std::hash::{Hash, Hasher};
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, ReignId};
-use gantry_model::jobs::JobStatus;
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Direction, Step, StepId, StepResult};

@@ -2,8 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
+use gantry_model::opcodes::{JobStatus, NewJob};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::steps::{Direction, PlanRecord, STEPS_MAX, Step, StepResult};
 

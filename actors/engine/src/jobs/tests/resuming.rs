@@ -1,8 +1,8 @@
 //! What a new leader does with a job that was under way.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::JobStatus;
 use gantry_model::messages::WaitReason;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::steps::Direction;
 
 use super::super::{CallEnd, JobEffect, JobEvent};

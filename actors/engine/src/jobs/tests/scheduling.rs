@@ -4,9 +4,10 @@ use gantry_model::config::job_filters::JobFilter;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{ClusterSetParams, Dependency, OpCommon, OpRequest, Reason, TestDelay};
+use gantry_model::opcodes::{
+    ClusterSetParams, Dependency, JobStatus, NewJob, OpCommon, OpRequest, TestDelay,
+};
+use gantry_model::reasons::Reason;
 
 use super::super::{JobEvent, Readiness, Scheduler, readiness};
 use super::driver::Driver;

@@ -1,7 +1,8 @@
 //! Taking back.
 
 use gantry_model::errors::FaultCode;
-use gantry_model::jobs::{JobStatus, LogKind};
+use gantry_model::jobs::LogKind;
+use gantry_model::opcodes::JobStatus;
 use gantry_model::steps::{Act, Direction, StepResult};
 
 use super::driver::Driver;

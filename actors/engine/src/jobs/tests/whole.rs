@@ -1,7 +1,6 @@
 //! Jobs that go their way: success, dry run, several opcodes.
 
-use gantry_model::jobs::JobStatus;
-use gantry_model::opcodes::OpCommon;
+use gantry_model::opcodes::{JobStatus, OpCommon};
 use gantry_model::steps::Direction;
 
 use super::super::JobEffect;

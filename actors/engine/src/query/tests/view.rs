@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use gantry_model::config::DiskTemplate;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, RunEpoch};
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{ClusterInfo, Report};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{Cell, Filter, Resource, Table};
 use gantry_model::rpc::report::{

@@ -7,9 +7,7 @@ use gantry_model::config::{
 };
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::JobStatus;
-use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{JobStatus, NewJob, OpCode};
 use gantry_model::units::Timestamp;
 
 use super::sample::{Log, instance, node, node_id};

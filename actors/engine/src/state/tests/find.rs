@@ -3,9 +3,8 @@
 use gantry_model::config::Instance;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{NodeSetParams, OpCommon, OpRequest};
+use gantry_model::opcodes::{NewJob, NodeSetParams, OpCommon, OpRequest};
 
 use super::sample::{Log, instance, node_id};
 

@@ -1,8 +1,8 @@
 //! What leaves the state, and what the state still knows of it.
 
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{JobStatus, LogKind};
-use gantry_model::opcodes::Dependency;
+use gantry_model::jobs::LogKind;
+use gantry_model::opcodes::{Dependency, JobStatus};
 use gantry_model::units::Timestamp;
 
 use super::sample::{Log, began, new_job};

@@ -3,7 +3,8 @@
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, ReignId};
-use gantry_model::jobs::{JobRecord, JobStatus, LogKind};
+use gantry_model::jobs::{JobRecord, LogKind};
+use gantry_model::opcodes::JobStatus;
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 

@@ -15,9 +15,8 @@ use gantry_model::ids::{
     Serial,
 };
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::steps::PlanRecord;
 use gantry_model::units::{MiB, Timestamp};

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::config::trust::{SealedSecret, SecretName, TrustChange};
+use gantry_model::config::trust::{SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobId, KeyGeneration};
-use gantry_model::messages::NewJob;
-use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceReinstall, OpCode};
+use gantry_model::names::{InstanceName, SecretName};
+use gantry_model::opcodes::{InstanceReinstall, NewJob, OpCode};
 use gantry_model::params::{PrivateParams, SecretParams};
 
 use super::sample::{Log, request_id};

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::config::trust::{
-    AuthorityRecord, SealedSecret, SecretName, TrustChange, is_revoked,
-};
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange, is_revoked};
 use gantry_model::config::{NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{HolderUuid, KeyGeneration, Revision};
+use gantry_model::names::SecretName;
 use gantry_model::units::Timestamp;
 use uuid::Uuid;
 

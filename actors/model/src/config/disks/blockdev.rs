@@ -7,7 +7,7 @@ use crate::params::is_plain_path;
 const STABLE_NAMES: &str = "/dev/disk/";
 
 /// Such a disk is always adopted, and keeps its path.
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features { backing: Backing::ExistingDevices, adopts: true, ..Features::NONE },
     in_ganeti: "blockdev",
     reach: Reach::Everywhere,

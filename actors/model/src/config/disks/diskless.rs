@@ -2,7 +2,7 @@
 
 use super::{Reach, Rules, fake};
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     in_ganeti: "diskless",
     reach: Reach::Everywhere,
     // Nothing asks where its disks are: the opcode refuses disks.

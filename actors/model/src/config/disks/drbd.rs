@@ -113,7 +113,7 @@ impl InheritedValue for DrbdBarriers {
     }
 }
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::VolumeGroup,
         network_replication: true,

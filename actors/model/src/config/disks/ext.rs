@@ -16,7 +16,7 @@ inherited_params! {
     }
 }
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::Provider,
         userspace_access: true,

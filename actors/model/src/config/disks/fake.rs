@@ -2,7 +2,7 @@
 
 use super::{DiskKind, DiskLocation, Features, Reach, Rules};
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features::NONE,
     in_ganeti: "file",
     reach: Reach::Node,

@@ -2,7 +2,7 @@
 
 use super::{DiskLocation, Reach, Rules, fake};
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     in_ganeti: "drbd",
     reach: Reach::Pair,
     locate: |_| DiskLocation::FakeMirrored,

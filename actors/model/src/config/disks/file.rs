@@ -5,7 +5,7 @@ use super::{Backing, DiskKind, DiskLocation, Features, NewDisk, Reach, Rules};
 /// The driver of disks in files, of which Ganeti has one for each hypervisor; this is its default.
 const DRIVER: &str = "loop";
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::Directory,
         user_snapshots: true,
@@ -22,14 +22,14 @@ pub(super) const RULES: Rules = Rules {
 };
 
 /// As in Ganeti (row D50).
-pub(super) fn path(new: &NewDisk<'_>) -> String {
+pub(crate) fn path(new: &NewDisk<'_>) -> String {
     let NewDisk { uuid, index, instance, pool, directory, .. } = new;
     let below = directory.map_or(String::new(), |directory| format!("{directory}/"));
     format!("{pool}/{below}{instance}/{uuid}.file.disk{index}")
 }
 
 /// The path of a disk. Its file system says what is free there.
-pub(super) fn file(location: &DiskLocation) -> &str {
+pub(crate) fn file(location: &DiskLocation) -> &str {
     match location {
         DiskLocation::File { path } | DiskLocation::SharedFile { path } => path,
         _ => "",

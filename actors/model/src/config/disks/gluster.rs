@@ -41,7 +41,7 @@ impl InheritedValue for GlusterAccess {
 /// Below it nodes mount volumes, unless the cluster names another directory (row S34).
 pub const GLUSTER_DIRECTORY: &str = "/var/run/gantry/gluster";
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         // A guest's device for Gluster has fewer features than the others, and cannot change.
         live_conversion: false,

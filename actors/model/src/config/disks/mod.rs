@@ -16,14 +16,14 @@ mod health;
 mod parameters;
 mod plain;
 mod rbd;
-mod request;
 mod sharedfile;
 mod temporary;
 mod thin;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 pub use self::blockdev::{InvalidDevicePath, check_device_path};
 pub use self::drbd::{
@@ -39,7 +39,6 @@ pub use self::plain::{
     LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
 };
 pub use self::rbd::{RbdOverrides, RbdParams};
-pub use self::request::DiskOptionError;
 pub use self::thin::THIN_POOL;
 use crate::config::{Cluster, Defaults};
 use crate::ids::DiskUuid;
@@ -167,7 +166,14 @@ macro_rules! templates {
             $name $({ $($(#[$field_doc])* $field: $type,)* })?,)*
         }
 
-        impl DiskLocation {
+        /// Ganeti's names for these templates as a JSON list, each name once.
+pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
+    let mut seen = BTreeSet::new();
+    let names = templates.iter().map(|template| template.in_ganeti());
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
+impl DiskLocation {
             /// How it is stored.
             #[must_use]
             pub fn template(&self) -> DiskTemplate {

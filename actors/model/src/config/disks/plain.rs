@@ -11,7 +11,7 @@ inherited_params! {
     }
 }
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::VolumeGroup,
         adopts: true,

@@ -15,7 +15,7 @@ inherited_params! {
     }
 }
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         user_snapshots: true,
         tracks_changes: true,

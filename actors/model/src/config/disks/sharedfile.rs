@@ -2,7 +2,7 @@
 
 use super::{Backing, DiskLocation, Features, Fencing, Reach, Rules, file};
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::Directory,
         user_snapshots: true,

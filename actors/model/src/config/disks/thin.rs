@@ -5,7 +5,7 @@ use super::{Backing, DiskLocation, Features, Rules, plain};
 /// The name of the thin pool in each volume group that has one for disks.
 pub const THIN_POOL: &str = "thin";
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     features: Features {
         backing: Backing::VolumeGroup,
         user_snapshots: true,

@@ -8,10 +8,9 @@ use gantry_model::config::os::whole;
 use gantry_model::config::{Cluster, NicMode};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::messages::NewJob;
 use gantry_model::names::NetworkName;
 use gantry_model::opcodes::{
-    ClusterSetParams, NetworkAdd, NetworkConnect, OpRequest, PARAMETER_DEFAULT,
+    ClusterSetParams, NetworkAdd, NetworkConnect, NewJob, OpRequest, PARAMETER_DEFAULT,
 };
 
 use crate::image::not_hidden;

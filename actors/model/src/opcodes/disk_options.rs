@@ -1,10 +1,10 @@
 //! Checks the options of a new disk against its template.
 
-use super::{
+use super::DiskRequest;
+use crate::config::disks::{
     ACCESS, Backing, DiskAccess, DiskTemplate, ExtParamsError, InvalidDevicePath, LvmNameError,
     check_device_path, check_ext_params, check_group_name, check_volume_name,
 };
-use crate::opcodes::DiskRequest;
 use crate::params::InheritedValue;
 
 /// Why a template cannot have a disk with these options.
