@@ -6,7 +6,7 @@ use std::hint::black_box;
 use anyhow::bail;
 use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
 
 use crate::harness::{Budget, Figure, Options, us_of};
 

@@ -28,11 +28,11 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid};
+use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::{CallNode, InstallReign, JobTouched};
 use gantry_model::opcodes::{JobStatus, OpCode};
 use gantry_model::rpc::calls::{NodeCall, node_path};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{StepId, StepResult};
 use gantry_runtime::{Actor, Context, Handler, LocalRef, Protocol, Reply};
 use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
@@ -382,7 +382,7 @@ impl JobActor {
 
     fn acquire(
         &mut self,
-        changes: Vec<(gantry_model::locks::LockName, gantry_model::locks::LockChange)>,
+        changes: Vec<(gantry_model::jobs::locks::LockName, gantry_model::jobs::locks::LockChange)>,
         priority: i8,
         ctx: &mut Context<Self>,
     ) {

@@ -2,6 +2,10 @@
 //!
 //! Values only: everything here can be copied, compared, encoded and printed. Deliberately absent:
 //! async, I/O, clocks, actors, and every decision (those are in `engine` and in the logical units).
+//!
+//! The modules form layers, and each imports only from those before it: basic values such as
+//! [`ids`], [`names`], [`units`] and [`errors`]; [`params`]; [`config`]; [`opcodes`]; [`deltas`];
+//! [`rpc`]; [`jobs`]; [`messages`]; [`compat`].
 
 /// Whether this was built with what only tests may have: the version after this one, and guards
 /// that can be taken away. The program `gantry` refuses to be built as a release with it; a release
@@ -14,24 +18,19 @@ pub mod deltas;
 pub mod errors;
 pub mod fault_injection;
 pub mod forecast;
-pub mod hook_plan;
 pub mod hooks;
 pub mod ids;
 pub mod jobs;
 pub mod levels;
-pub mod locks;
 pub mod messages;
 pub mod names;
 pub mod oob;
 pub mod opcodes;
 pub mod params;
-pub mod plan;
-pub mod progress;
 pub mod query;
 pub mod reasons;
 pub mod rpc;
 pub mod search_paths;
-pub mod steps;
 pub mod storage_units;
 pub mod tags;
 mod text;

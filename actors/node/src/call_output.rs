@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
-use gantry_model::progress::Progress;
+use gantry_model::rpc::progress::Progress;
 use tokio::time::Instant;
 
 /// Most lines between two questions. The cluster keeps a job's log for weeks.
@@ -75,7 +75,7 @@ impl<'a> Reporter<'a> {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::progress::Activity;
+    use gantry_model::rpc::progress::Activity;
 
     use super::*;
 

@@ -8,13 +8,13 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{
     CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
 };
 use gantry_model::rpc::report::GuestState;
-use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::tags::Tagged;
 use gantry_model::units::Millis;
 

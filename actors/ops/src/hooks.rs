@@ -14,17 +14,17 @@ use std::collections::BTreeMap;
 use gantry_engine::jobs::Next;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::hook_plan::{HookMoment, HookPlan, HookRun};
 use gantry_model::hooks::{
     CONFIG_UPDATE, HOOKS_TIME, HOOKS_TIME_ALONE, HookFailure, HookPhase, HookScripts,
 };
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::hook_plan::{HookMoment, HookPlan, HookRun};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{Answered, NodeCall, NodeRunHooks};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
 
 pub use self::env::{HookEnv, HookStates};

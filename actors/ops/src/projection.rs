@@ -2,7 +2,7 @@
 
 use gantry_engine::state::{Applied, ClusterState, Command, Entry};
 use gantry_model::errors::Fault;
-use gantry_model::steps::{Act, Step};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::units::Timestamp;
 
 /// Makes the change of a step in a copy of the state.

@@ -17,6 +17,7 @@ use gantry_model::hooks::HookScripts;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
 };
+use gantry_model::jobs::steps::{Act, PlanRecord};
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName, SecretName};
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::{
@@ -25,7 +26,6 @@ use gantry_model::params::{
 use gantry_model::rpc::calls::node_path;
 use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, FittingVersions, MovableGuest};
 use gantry_model::rpc::report::{GuestState, NodeInfo, PoolReport};
-use gantry_model::steps::{Act, PlanRecord};
 use gantry_model::units::{MiB, Timestamp};
 use uuid::Uuid;
 

@@ -13,7 +13,7 @@ use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::config::exports::ExportConfig;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
-use gantry_model::progress::Activity;
+use gantry_model::rpc::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};

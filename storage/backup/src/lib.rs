@@ -61,14 +61,14 @@ pub trait Work: Send {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The work has come this far.
-    Part(gantry_model::progress::Progress),
+    Part(gantry_model::rpc::progress::Progress),
     /// With a summary for people.
     Done(String),
 }
 
 impl Progress {
-    fn of(activity: gantry_model::progress::Activity, done: u64, total: u64) -> Self {
-        Self::Part(gantry_model::progress::Progress::new(activity, done.min(total), total))
+    fn of(activity: gantry_model::rpc::progress::Activity, done: u64, total: u64) -> Self {
+        Self::Part(gantry_model::rpc::progress::Progress::new(activity, done.min(total), total))
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use gantry_model::config::backups::{BackupId, Retention, Victims};
-use gantry_model::progress::Activity;
+use gantry_model::rpc::progress::Activity;
 use uuid::Uuid;
 
 use crate::error::{BackupError, failed};

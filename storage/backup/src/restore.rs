@@ -6,7 +6,7 @@ use std::ops::Range;
 use gantry_host::BulkWriter;
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
-use gantry_model::progress::Activity;
+use gantry_model::rpc::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::map::DiskMap;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
-use gantry_model::progress::Activity;
+use gantry_model::rpc::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::repository::{Archive, Entry, Header};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
-use gantry_model::locks::LockName;
+use gantry_model::jobs::locks::LockName;
 use gantry_model::messages::{Canceled, PriorityChanged};
 use gantry_model::opcodes::{Dependency, JobStatus, NewJob, OpCommon, OpRequest};
 use gantry_runtime::simulate;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::{LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockMode, LockName, LockRow};
 use gantry_model::messages::{QueryLocks, locks_path};
 use gantry_model::opcodes::{JobStatus, NodeSetParams};
 use gantry_model::units::Timestamp;

@@ -1,6 +1,6 @@
 //! What a job would do is said without doing it.
 
-use gantry_model::locks::LockMode;
+use gantry_model::jobs::locks::LockMode;
 use gantry_model::opcodes::{InstanceStartup, NewJob, OpCode, OpRequest};
 use gantry_model::params::{GivenParams, ParamRef};
 use gantry_runtime::simulate;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::JobId;
-use gantry_model::locks::{LockMember, LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockMember, LockMode, LockName, LockRow};
 
 /// In the log: at every revision.
 #[must_use]

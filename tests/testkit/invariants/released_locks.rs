@@ -1,7 +1,7 @@
 //! A finished job holds no lock and waits for none.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::locks::LockRow;
+use gantry_model::jobs::locks::LockRow;
 
 /// In the log: at every revision.
 #[must_use]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::LockRow;
+use gantry_model::jobs::locks::LockRow;
+use gantry_model::jobs::plan::JobPlan;
 use gantry_model::messages::{
     ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, FAILOVER_WAIT, Fields,
@@ -17,7 +18,6 @@ use gantry_model::messages::{
     WHOLE_JOBS_MAX, WriteConsole, cluster_path, locks_path,
 };
 use gantry_model::opcodes::NewJob;
-use gantry_model::plan::JobPlan;
 use gantry_model::query::{Pattern, Resource, Table};
 use gantry_model::rpc::calls::{instance_path, node_path};
 use gantry_model::rpc::facts::ALLOCATOR_TIME;

@@ -4,9 +4,9 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
+use gantry_model::jobs::steps::{Act, Direction, Step, StepId, StepResult};
 use gantry_model::messages::WaitReason;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, ImageAnswer};
-use gantry_model::steps::{Act, Direction, Step, StepId, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::machine::{JobMachine, Phase, cancel_fault};

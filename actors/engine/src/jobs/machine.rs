@@ -2,11 +2,11 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Direction, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, LogKind, OpRecord};
-use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::{JobStatus, OpRequest};
-use gantry_model::steps::{Act, Direction, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::join::Joined;

@@ -6,8 +6,8 @@
 //! of it if the entry was lost, the rest if it was not.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::steps::Step;
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::Step;
 
 use super::machine::JobMachine;
 use super::protocol::JobEffect;

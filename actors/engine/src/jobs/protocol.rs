@@ -2,11 +2,11 @@
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{PlanRecord, Step, StepId, StepResult};
 use gantry_model::messages::WaitReason;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{PlanRecord, Step, StepId, StepResult};
 use gantry_model::units::Millis;
 
 use crate::state::JobFact;

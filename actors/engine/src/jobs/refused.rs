@@ -4,7 +4,7 @@
 //! same again would be refused again.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::steps::{Act, StepResult};
+use gantry_model::jobs::steps::{Act, StepResult};
 use gantry_model::units::Timestamp;
 
 use super::machine::{After, JobMachine};

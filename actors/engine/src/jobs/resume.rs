@@ -6,8 +6,8 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Direction, StepRecord, StepResult};
 use gantry_model::messages::WaitReason;
-use gantry_model::steps::{Act, Direction, StepRecord, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::machine::{JobMachine, Phase};

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
-use gantry_model::steps::{Act, Direction, Step, StepRecord, StepResult};
+use gantry_model::jobs::steps::{Act, Direction, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 
 use super::machine::{After, JobMachine};

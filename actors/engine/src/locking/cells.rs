@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use gantry_model::ids::JobId;
-use gantry_model::locks::{LockLevel, LockMember, LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMember, LockMode, LockName};
 
 use super::order;
 

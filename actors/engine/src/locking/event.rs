@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 
 /// Something that happened to the lock table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
 
 use super::event::LockRefusal;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockMember, LockMode, LockName};
+use gantry_model::jobs::locks::{LockMember, LockMode, LockName};
 
 use super::cells::Urgency;
 use super::event::{LockEffect, LockRefusal};

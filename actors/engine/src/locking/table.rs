@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 
 use super::cells::{Cells, Urgency};
 use super::event::{LockEffect, LockEvent, LockRefusal};

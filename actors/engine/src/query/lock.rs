@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::locks::{LockMode, LockRow};
+use gantry_model::jobs::locks::{LockMode, LockRow};
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::json;
 

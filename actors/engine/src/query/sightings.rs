@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::config::AdminState;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::jobs::steps::Act;
 use gantry_model::messages::{LocalActKind, Report};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::report::ReportEvent;
-use gantry_model::steps::Act;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::LockRow;
+use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{ClusterInfo, Fields};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::{

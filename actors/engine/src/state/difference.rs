@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use gantry_model::config::images::Image;
 use gantry_model::config::{Cluster, Instance, Network, Node, NodeGroup};
+use gantry_model::jobs::plan::{ChangedObject, PlannedChange};
 use gantry_model::params::REDACTED;
-use gantry_model::plan::{ChangedObject, PlannedChange};
 use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gantry_model::config::{Instance, Node, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, JobAttempt, JobId, NetworkUuid, NodeUuid};
-use gantry_model::locks::{LockMember, LockName};
+use gantry_model::jobs::locks::{LockMember, LockName};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::opcodes::OpCode;
 use imbl::OrdMap;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
+use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, LogLine, OpRecord};
 use gantry_model::opcodes::{JobStatus, SubmittedJob, SubmittedJobs};
 use gantry_model::rpc::calls::CallOutcome;
-use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 

@@ -58,7 +58,7 @@ use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
 };
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName, RepositoryName, SecretName};
 use gantry_model::params::PrivateParams;
 use gantry_model::transitions::{GuestPast, Transition};

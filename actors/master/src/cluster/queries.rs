@@ -12,7 +12,7 @@ use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::LockRow;
+use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{
     ActorRow, ClusterInfo, Fields, FoundTag, QueryActors, QueryCluster, QueryFields, QueryJobs,
     QueryLocks, QueryTable, SearchTags, Versions, WHOLE_JOBS_MAX,

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::steps::Act;
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob, WaitReason};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::Act;
 use gantry_runtime::{Context, Handler, Reply, TimerHandle};
 use gantry_wire::NodeId;
 use tokio::time::Instant;

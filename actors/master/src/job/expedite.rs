@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use gantry_engine::jobs::JobEvent;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::jobs::steps::StepId;
 use gantry_model::messages::{Haste, HastenStop};
 use gantry_model::rpc::calls::instance_path;
-use gantry_model::steps::StepId;
 use gantry_model::units::Millis;
 use gantry_runtime::Context;
 use tokio::time::Instant;

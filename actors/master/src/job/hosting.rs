@@ -20,7 +20,7 @@ use gantry_model::config::JobPlacement;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::messages::{JobTouched, WaitReason};
 use gantry_model::opcodes::JobStatus;
 use gantry_runtime::{

@@ -4,7 +4,7 @@ use futures_util::future::LocalBoxFuture;
 use gantry_engine::state::{Command, JobEntry, JobFact};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, Revision};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 use gantry_model::messages::{AcquireLocks, ReleaseLocks, job_path, locks_path};
 use gantry_runtime::{ActorRef, LocalRef};
 use gantry_wire::{Message, NotDelivered};

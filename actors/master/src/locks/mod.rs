@@ -15,7 +15,7 @@ use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
 use gantry_engine::state::{ClusterState, Submitter};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 use gantry_model::messages::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 use gantry_runtime::{Actor, Clock, Context, Handler, LocalRef, Protocol, Reply};
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
 use crate::ids::{JobId, Revision};
+use crate::jobs::plan::PlannedChange;
 use crate::opcodes::JobStatus;
-use crate::plan::PlannedChange;
 use crate::transitions::TransitionCause;
 use crate::units::Timestamp;
 

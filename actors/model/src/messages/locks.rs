@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
 use crate::ids::{JobAttempt, JobId};
-use crate::locks::{LockChange, LockMode, LockName, LockRow};
+use crate::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 
 /// Asks for a set of locks, all or nothing (L10). Answered when they are granted; withdrawn by
 /// [`ReleaseLocks`].

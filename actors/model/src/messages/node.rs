@@ -6,10 +6,10 @@ use crate::config::MasterIp;
 use crate::config::trust::Distrust;
 use crate::errors::Fault;
 use crate::ids::{JobAttempt, JobId, KeyGeneration, NodeUuid, ReignId, Revision};
+use crate::jobs::steps::{StepId, StepResult};
 use crate::params::HvParams;
 use crate::rpc::calls::{CallOutcome, NodeCall};
 use crate::rpc::facts::{Fact, FactQuery};
-use crate::steps::{StepId, StepResult};
 use crate::units::{Millis, Timestamp};
 
 /// A node call on its way. Sent to the path of [`NodeCall::target`].

@@ -217,7 +217,7 @@ pub enum Fact {
         path: String,
     },
     /// Lines for the job's log.
-    Remarks { lines: Vec<String>, progress: Option<crate::progress::Progress> },
+    Remarks { lines: Vec<String>, progress: Option<crate::rpc::progress::Progress> },
     /// These scripts are there.
     Hooks(HookScripts),
     /// The program is there.

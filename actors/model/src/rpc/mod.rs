@@ -2,5 +2,6 @@
 
 pub mod calls;
 pub mod facts;
+pub mod progress;
 pub mod report;
 pub mod size_limits;

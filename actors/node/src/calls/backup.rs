@@ -107,7 +107,7 @@ async fn advance(
     call: &NodeBackup,
     time: Duration,
     outcome: &mut CallOutcome,
-) -> Result<Option<gantry_model::progress::Progress>, Failure> {
+) -> Result<Option<gantry_model::rpc::progress::Progress>, Failure> {
     let begun = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {

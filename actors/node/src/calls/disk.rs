@@ -16,11 +16,11 @@ use gantry_model::config::Volume;
 use gantry_model::config::images::{is_download, without_query};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::rpc::calls::{
     Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove, DiskRename,
     DiskWipe, DiskWriteImage, Recovery,
 };
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;

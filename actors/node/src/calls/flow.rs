@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use gantry_host::stall;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::StepResult;
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
-use gantry_model::steps::StepResult;
 
 use super::handler;
 use crate::env::{JournalUse, NodeEnv};

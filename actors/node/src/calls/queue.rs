@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::StepId;
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{CallOutcome, CallTarget};
-use gantry_model::steps::StepId;
 use gantry_runtime::{Actor, Context, Reply};
 use gantry_wire::TraceId;
 use tokio::time::Instant;

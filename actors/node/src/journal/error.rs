@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch};
-use gantry_model::steps::StepId;
+use gantry_model::jobs::steps::StepId;
 use gantry_wire::CodecError;
 
 /// Why the journal refuses or fails. Cloned to every writer of a flush that failed.

@@ -27,8 +27,8 @@ use std::sync::{Mutex, PoisonError};
 
 pub use error::JournalError;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision};
+use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::CallNode;
-use gantry_model::steps::{StepId, StepResult};
 use gantry_model::units::Timestamp;
 use group::GroupCommit;
 pub use local::LastStart;

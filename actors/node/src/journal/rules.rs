@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use gantry_model::fault_injection;
 use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision, RunEpoch};
+use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::rpc::calls::{InstanceAccept, InstanceStart, NodeCall};
-use gantry_model::steps::{Direction, StepId, StepResult};
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gantry_model::ids::JobId;
-use gantry_model::steps::{Direction, StepId};
+use gantry_model::jobs::steps::{Direction, StepId};
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -17,6 +17,7 @@ use gantry_model::hooks::{HOOKS_TIME, HookPhase};
 use gantry_model::ids::{
     DiskUuid, InstanceUuid, JobAttempt, JobId, NodeUuid, ReignId, Revision, RunEpoch,
 };
+use gantry_model::jobs::steps::{Direction, StepId};
 use gantry_model::messages::{
     CallNode, ConfirmMaster, FollowMaster, LocalAct, LocalReported, LogHeld, ReplicaVerdict,
     ReplicasReported, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
@@ -28,7 +29,6 @@ use gantry_model::rpc::calls::{
     MigrationLimits, NodeCall, NodeRunHooks,
 };
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
-use gantry_model::steps::{Direction, StepId};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_node::{
     CrashPoints, FakeScripts, FixedMachine, Membership, NodeConfig, NodeSide, PlatformBlocking,

@@ -9,11 +9,11 @@ use gantry_hv::fake::{FakeEffect, FakeHypervisor};
 use gantry_model::config::{DiskTemplate, GuestSpec, MirrorRole, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
+use gantry_model::jobs::steps::{StepId, StepResult};
 use gantry_model::messages::{CallNode, InstallReign};
 use gantry_model::rpc::calls::{
     CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceStart, NodeCall, node_path,
 };
-use gantry_model::steps::{StepId, StepResult};
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_storage::Storage;
@@ -459,7 +459,7 @@ fn an_effect_that_was_undone_is_not_done_again() {
         // The job unwinds under a new reign without asking for the first step again.
         let node = bench.boot().await;
         let mut undo = sent_again(&message(1, DiskRemove { disk: disk(&bench) }));
-        undo.step.direction = gantry_model::steps::Direction::Undo;
+        undo.step.direction = gantry_model::jobs::steps::Direction::Undo;
         node.done(&undo).await;
         assert_eq!(node.failed(&create).await.code, FaultCode::StaleToken);
         assert!(!bench.file_dir().join("web1/disk0").exists());

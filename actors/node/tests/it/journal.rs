@@ -5,11 +5,11 @@ use std::sync::{Arc, Barrier};
 use gantry_model::config::GuestSpec;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, Revision, RunEpoch};
+use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::messages::CallNode;
 use gantry_model::names::InstanceName;
 use gantry_model::params::FakeParams;
 use gantry_model::rpc::calls::{CallOutcome, InstanceStart, NodeCall, NodeDelay};
-use gantry_model::steps::{Direction, StepId, StepResult};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_node::journal::{Begin, Journal, JournalError, Medium};
 

@@ -24,7 +24,7 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};

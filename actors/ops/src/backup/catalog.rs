@@ -7,9 +7,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::BackupInfo;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::repository::{find, none_of};
 use crate::{LogicalUnit, master, need, one_stage};

@@ -6,12 +6,12 @@ use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::config::{Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::BackupCreate;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::rpc::calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

@@ -4,9 +4,9 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::node::asked::{Asked, warnings};

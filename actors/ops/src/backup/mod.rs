@@ -17,10 +17,10 @@ mod verify;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 
 use super::node::asked::Asked;
 use super::wrong_input;

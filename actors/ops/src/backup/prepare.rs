@@ -10,10 +10,10 @@ use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{BackupPrepare, MoveOffer};
 use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::config::{Contents, of_instance};

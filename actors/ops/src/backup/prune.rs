@@ -5,11 +5,11 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::backups::Victims;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupPrune;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::repository::{Task, backup_id, find, no_backup, none_of};
 use crate::steps::guest;

@@ -7,10 +7,10 @@ use gantry_model::config::exports::FoundExport;
 use gantry_model::config::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupRestoreDisks;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 
 use super::export::check_writable;
 use crate::repository::{Task, backup_id, find, locks_with_instance};

@@ -1,8 +1,8 @@
 //! What exports and imports decide. `tests/e2e/backup.rs` moves real data.
 
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::Act;
 use gantry_model::rpc::calls::{NodeCall, NodeExport};
-use gantry_model::steps::Act;
 use serde_json::json;
 
 use crate::rig::{Rig, all_steps};

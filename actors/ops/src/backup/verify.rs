@@ -3,11 +3,11 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::BackupVerify;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::repository::{Task, backup_id, find};
 use crate::steps::guest;

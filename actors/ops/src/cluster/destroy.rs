@@ -4,9 +4,9 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::ClusterDestroy;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};

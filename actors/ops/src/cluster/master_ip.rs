@@ -8,8 +8,8 @@ use gantry_model::config::{Cluster, ClusterSettings, MasterIpSettings, host_of};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ReignId, Serial};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 /// The plan of a unit that takes the address up or down.

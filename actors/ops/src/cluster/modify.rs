@@ -16,10 +16,10 @@ use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{ClusterSetParams, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::master_ip;

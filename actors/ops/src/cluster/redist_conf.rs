@@ -4,9 +4,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::ClusterRedistConf;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::steps::guest;
 use crate::{LogicalUnit, one_stage};

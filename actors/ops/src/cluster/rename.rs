@@ -5,10 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::ClusterRename;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, wrong_input};

@@ -16,12 +16,12 @@ use gantry_model::config::trust::{AuthorityRecord, SealedSecret, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::ClusterRenewCrypto;
 use gantry_model::rpc::calls::{NodeCall, NodeRenewCertificate, NodeTrust};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -3,12 +3,12 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{
     ClusterVerify, ClusterVerifyConfig, ClusterVerifyGroup, SubmittedJobs,
 };
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::steps::follow_ups::FollowUps;
 use crate::{LogicalUnit, one_stage};

@@ -4,11 +4,11 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::hook_plan::{HookPlan, HookRun};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::hook_plan::{HookPlan, HookRun};
+use gantry_model::jobs::steps::{Step, StepRecord, StepResult};
 use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord, StepResult};
 use gantry_model::verify::{Code, Finding, Problem, VerdictPart, Wording};
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,9 @@ use gantry_model::config::{GroupSettings, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::GroupAdd;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};

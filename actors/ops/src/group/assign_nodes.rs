@@ -8,10 +8,10 @@ use gantry_model::config::Defaults;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{GroupUuid, NodeUuid};
-use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::GroupAssignNodes;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::instance::check_networks;

@@ -4,10 +4,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::allocator::{Leaving, check_iallocator, node_queries};
 use crate::steps::evacuation;

@@ -12,7 +12,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, GroupSettings, NodeGroup, PolicyError};
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupSetParams;
 

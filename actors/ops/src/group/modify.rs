@@ -5,10 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{AllocPolicy, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{GroupSetParams, ParameterChange};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

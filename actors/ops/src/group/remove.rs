@@ -5,9 +5,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::NodeGroup;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::GroupRemove;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, some_names, wrong_state};
 

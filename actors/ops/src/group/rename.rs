@@ -5,10 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRename;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::{check_new_name, find, lock};

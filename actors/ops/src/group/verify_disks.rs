@@ -7,9 +7,9 @@ use gantry_engine::query::cut_off_instances;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{DiskCheck, GroupVerifyDisks, MissingVolume};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 use gantry_model::verify::DiskDefect;
 
 use crate::verify::{Depth, Evidence};

@@ -4,10 +4,10 @@ use gantry_model::config::{Nic, NicOverrides};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::OpRecord;
+use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::opcodes::{NodeSetParams, RebootType};
 use gantry_model::rpc::calls::{Answered, NodeRunHooks};
 use gantry_model::rpc::facts::Fact;
-use gantry_model::steps::PlanRecord;
 use serde_json::json;
 
 use super::*;

@@ -6,11 +6,11 @@ use gantry_model::config::Node;
 use gantry_model::config::images::{ImageSource, is_checksum, is_download, without_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::ImageAdd;
 use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 
 use super::NewImage;

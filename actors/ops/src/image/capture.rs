@@ -6,10 +6,10 @@ use gantry_model::config::Volume;
 use gantry_model::config::disks::DiskKind;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::ImageCapture;
 use gantry_model::rpc::calls::ImageAction;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 
 use super::NewImage;
 use crate::instance::check_finished;

@@ -15,11 +15,11 @@ use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::ImageName;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 

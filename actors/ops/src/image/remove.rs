@@ -9,10 +9,10 @@ use gantry_model::config::images::ImageChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::ImageRemove;
 use gantry_model::rpc::calls::{ImageAction, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::node::asked::Asked;
 use crate::{LogicalUnit, one_stage, some_names};

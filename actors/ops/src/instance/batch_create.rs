@@ -6,10 +6,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};

@@ -22,12 +22,12 @@ use gantry_model::config::{
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};

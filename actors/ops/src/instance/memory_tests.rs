@@ -1,9 +1,9 @@
 //! How much memory a guest gets between `minmem` and `maxmem`, and who may change that.
 
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::steps::Act;
 use gantry_model::opcodes::{InstanceMigrate, OpCode};
 use gantry_model::rpc::calls::NodeCall;
-use gantry_model::steps::Act;
 use gantry_model::units::MiB;
 use serde_json::json;
 

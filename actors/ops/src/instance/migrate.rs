@@ -13,12 +13,12 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceMigrate, SHUTDOWN_TIMEOUT};
 use gantry_model::params::MigrationMode;
 use gantry_model::rpc::facts::{FactQuery, Facts, MovableGuest, Question};
 use gantry_model::rpc::report::GuestState;
-use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use self::cleanup::CleanUp;

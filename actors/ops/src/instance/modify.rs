@@ -17,11 +17,11 @@ use gantry_model::config::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, 
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT, ParameterChange};
 use gantry_model::rpc::calls::CopyStage;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 

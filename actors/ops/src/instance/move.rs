@@ -11,12 +11,12 @@ use gantry_model::config::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceMove;
 use gantry_model::rpc::calls::{DiskFetch, DiskGrow, DiskOffer};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 

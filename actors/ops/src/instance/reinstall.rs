@@ -13,12 +13,12 @@ use gantry_model::config::{AdminState, Cluster, Disk, DiskDamage, Instance, Node
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
 };
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 

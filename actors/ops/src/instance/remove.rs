@@ -6,11 +6,11 @@ use gantry_model::config::{AdminState, Disk, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRemove;
 use gantry_model::rpc::calls::DiskRemove;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

@@ -8,13 +8,13 @@ use gantry_model::config::{Disk, Instance, Volume};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRename;
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::DiskRename;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::checks::name::NameCheck;

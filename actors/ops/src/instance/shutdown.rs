@@ -5,10 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

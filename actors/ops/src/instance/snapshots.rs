@@ -6,8 +6,8 @@
 use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 use crate::{some_names, wrong_state};

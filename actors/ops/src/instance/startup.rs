@@ -7,11 +7,11 @@ use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::rpc::report::GuestState;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::growth::Unfinished;

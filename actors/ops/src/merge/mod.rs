@@ -10,8 +10,8 @@ use gantry_engine::state::{ClusterState, ENTRY_BYTES_MAX};
 use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::Act;
 use gantry_model::messages::{Holdings, Merge, MergeReport, MergeTags};
-use gantry_model::steps::Act;
 use gantry_model::tags::Tagged;
 use gantry_model::units::Timestamp;
 

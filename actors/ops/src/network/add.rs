@@ -5,9 +5,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{Address, AddressSet, Network};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NetworkUuid, Serial};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkAdd;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::Timestamp;
 

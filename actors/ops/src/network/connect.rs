@@ -4,10 +4,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Address, Nic, NicParams};
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkConnect;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use super::Connection;
 use crate::{

@@ -13,9 +13,9 @@ use gantry_model::config::{Network, NicParams, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::{GroupName, NetworkName};
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 use super::{Hook, HookEnv, HookObject, group, log_entry, one_stage};

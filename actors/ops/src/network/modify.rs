@@ -4,9 +4,9 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Network;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::NetworkSetParams;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input, wrong_state};
 

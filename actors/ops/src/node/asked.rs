@@ -8,10 +8,10 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 
 use crate::one_stage;

@@ -8,12 +8,12 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobId, NodeUuid};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{
     Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest, SubmittedJobs,
 };
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 
 use super::find;
 use crate::allocator::{Leaving, check_iallocator, node_queries};

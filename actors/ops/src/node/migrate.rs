@@ -5,9 +5,9 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::AdminState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use super::find;
 use crate::allocator::check_iallocator;

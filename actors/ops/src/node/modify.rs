@@ -20,10 +20,10 @@ use gantry_model::config::{
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Serial};
-use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::{NodeSetParams, ParameterChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use self::returned::OldGuest;

@@ -4,12 +4,12 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::NodeModifyStorage;
 use gantry_model::params::is_plain_path;
 use gantry_model::rpc::calls::StorageModify;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 

@@ -15,13 +15,13 @@ use gantry_model::config::{Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName};
+use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::names::NodeName;
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
 use gantry_model::rpc::calls::{Answered, NodeOob};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
-use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use gantry_engine::state::{ClusterState, n_voters};
 use gantry_model::config::{Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 /// Which nodes. Part of plans.

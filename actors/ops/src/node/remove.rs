@@ -7,10 +7,10 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::NodeRemove;
 use gantry_model::rpc::calls::NodeLeave;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::promoted::Promoted;

@@ -12,11 +12,11 @@ use gantry_model::config::disks::check_volume_name;
 use gantry_model::config::{DiskDamage, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::RepairNodeStorage;
 use gantry_model::rpc::calls::{ReplicaChange, StorageRepair};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};
 

@@ -5,12 +5,12 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
 use gantry_model::rpc::calls::{NodeRunRestricted, Ran};
 use gantry_model::rpc::facts::Facts;
 use gantry_model::search_paths::is_program_name;
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
 
 use super::find;

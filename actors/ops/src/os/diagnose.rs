@@ -8,10 +8,10 @@ use gantry_model::config::Node;
 use gantry_model::config::os::{OsDefinition, OsSettings, split_variant, usable};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::OsDiagnose;
 use gantry_model::params::REDACTED;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -7,10 +7,10 @@ use gantry_model::config::{GuestSpec, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{InstanceRunHelper, InstanceRunOsScript};
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 

@@ -16,11 +16,11 @@ use gantry_model::config::os::{
 use gantry_model::config::{Cluster, DiskTemplate, Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, PARAMETER_DEFAULT};
 use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
 use gantry_model::rpc::calls::InstanceRunOsScript;
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

@@ -10,12 +10,12 @@ use gantry_model::config::backups::{
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::BackupAction;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::check_tag;
 
 use super::{Task, find};

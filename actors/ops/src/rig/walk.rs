@@ -3,10 +3,10 @@
 use gantry_engine::jobs::{LockStage, Next};
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
-use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 
 /// Of a machine that is off and has a broken disk.
 fn helper_says(call: &NodeCall) -> Option<OobAnswer> {

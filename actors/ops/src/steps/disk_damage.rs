@@ -5,7 +5,7 @@ use gantry_model::config::{DiskDamage, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::steps::{Act, Step};
+use gantry_model::jobs::steps::{Act, Step};
 
 use crate::instance::check_not_reverting;
 use crate::wrong_state;

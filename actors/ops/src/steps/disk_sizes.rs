@@ -4,9 +4,9 @@
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::StepRecord;
 use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::StepRecord;
 use gantry_model::units::MiB;
 
 use crate::{need, wrong_state};

@@ -9,7 +9,7 @@ use gantry_model::config::disks::Reach;
 use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::{
     InstanceFailover, InstanceMigrate, InstanceReplaceDisks, NewJob, OpCode, SHUTDOWN_TIMEOUT,

@@ -4,8 +4,8 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::config::disks::{DiskKind, Fencing};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::DiskFence;
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::instance::disks::activate::steps_on;
 

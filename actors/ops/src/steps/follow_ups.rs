@@ -2,8 +2,8 @@
 //! and checks everything again.
 
 use gantry_model::deltas::ConfigDelta;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{NewJob, OpRequest};
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 use crate::log_entry;

@@ -9,8 +9,8 @@ use gantry_model::config::{Disk, Instance, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::rpc::calls::DiskGrow;
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 

@@ -14,13 +14,13 @@ use gantry_model::config::{
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::{HvParams, ParamError, SecurityModel};
 use gantry_model::rpc::calls::{InstanceStart, InstanceStop};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::rpc::report::{GuestReport, GuestState};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -7,10 +7,10 @@ use gantry_model::config::{Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, NodeUuid};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 use crate::instance::OS_IMAGE;

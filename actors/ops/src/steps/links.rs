@@ -11,9 +11,9 @@ use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
 use super::guest;

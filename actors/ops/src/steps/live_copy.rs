@@ -1,8 +1,8 @@
 //! The steps that copy the disks of a running guest, for a conversion or a move.
 
 use gantry_model::config::Instance;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::{CopyStage, InstanceCopyDisks, Receiver};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 
 /// An instance with the disks that its guest uses, and with their copies.
@@ -13,8 +13,8 @@ pub(crate) struct Copies<'a> {
 }
 
 /// How long the step after this many reports waits for long work. Each takes a line in the job's
-/// log and one of [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so later ones are longer: together
-/// they last for more than two days.
+/// log and one of [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX), so later ones are
+/// longer: together they last for more than two days.
 pub(crate) fn report_after(n_reports: usize) -> Millis {
     match n_reports {
         0..60 => Millis(10_000),

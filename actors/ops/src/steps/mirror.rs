@@ -7,12 +7,12 @@ use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::{
     DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, NodeReportReplicas, ReplicaChange,
 };
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -119,7 +119,7 @@ impl Replicas {
 
     /// Waits for a full copy, which can take hours: with progress in the job's log, and only with
     /// the lock of the instance. Each report is one of
-    /// [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so they become rarer and last for days.
+    /// [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX), so they become rarer and last for days.
     pub(crate) fn await_copy(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         for disk in self.iter() {

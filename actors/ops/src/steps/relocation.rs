@@ -16,11 +16,11 @@ use gantry_model::config::{AdminState, DiskTemplate, GuestSpec, Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::rpc::calls::{InstanceStop, ReplicaChange};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

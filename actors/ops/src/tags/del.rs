@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::TagsDel;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use super::{Plan, change, check_arguments, locks, resolve, tags_of};
 use crate::LogicalUnit;

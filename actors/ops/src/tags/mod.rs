@@ -8,8 +8,8 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::locks::{LockMode, LockName};
-use gantry_model::steps::{Act, Step};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::tags::{TagError, TagObject, Tagged, check_tags};
 use serde::{Deserialize, Serialize};
 

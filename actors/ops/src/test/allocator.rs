@@ -7,9 +7,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{DiskTemplate, Instance};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, TestAllocator};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 use serde_json::json;
 
 use crate::allocator::{Choice, Leaving, Wanted, check_iallocator, takers};

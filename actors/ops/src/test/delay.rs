@@ -5,11 +5,11 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepRecord};
 use gantry_model::opcodes::{DELAY_MAX, TestDelay};
 use gantry_model::rpc::calls::{DelaySocket, NodeDelay};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::{LogicalUnit, need, one_stage};

@@ -3,9 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::TestNext;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

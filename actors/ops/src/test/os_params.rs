@@ -3,9 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 
 use crate::{LogicalUnit, one_stage};

@@ -9,13 +9,13 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Lookup;
 use gantry_model::config::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
+use gantry_model::jobs::steps::Act;
 use gantry_model::messages::Report;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use gantry_model::rpc::report::ReportEvent;
-use gantry_model::steps::Act;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Checkup, Code, DiskDefect, Examination};
 

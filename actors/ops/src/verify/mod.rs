@@ -19,9 +19,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Instance, Node, NodeGroup};
 use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::query::{Pattern, PatternError};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use gantry_model::verify::{Code, Finding, Problem, VerdictPart};
 

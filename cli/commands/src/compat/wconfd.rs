@@ -3,7 +3,7 @@
 use gantry_client::View;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_model::locks::LockMode;
+use gantry_model::jobs::locks::LockMode;
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};

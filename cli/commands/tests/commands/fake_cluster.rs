@@ -9,8 +9,11 @@ use futures_util::FutureExt as _;
 use gantry_client::{Client, InProcess};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, Revision};
+use gantry_model::jobs::locks::LockMode;
+use gantry_model::jobs::plan::{
+    ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep,
+};
 use gantry_model::jobs::{JobRecord, LogKind, LogLine, OpRecord};
-use gantry_model::locks::LockMode;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, PauseWatcher, PlanJob,
@@ -21,7 +24,6 @@ use gantry_model::messages::{
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, JobStatus, NewJob, OpCode, OpRequest};
-use gantry_model::plan::{ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
 use gantry_model::rpc::calls::Ran;
 use gantry_model::tags::check_tags;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use gantry_model::config::trust::IssuedRecord;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, RunEpoch};
-use gantry_model::locks::{LockLevel, LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockLevel, LockMode, LockName, LockRow};
 use gantry_model::messages::{
     ActorRow, CancelJob, Canceled, CertificateRow, ConsoleChunk, ExportState, FlightRow,
     LinkCounts, LinkRow, LinkTable, LocalGuest, LocalGuests, MasterSeen, QueryCertificates,

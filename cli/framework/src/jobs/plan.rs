@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::jobs::plan::{JobPlan, OpPlan, PlannedChange, PlannedStep};
 use gantry_model::opcodes::{NewJob, OpCode};
-use gantry_model::plan::{JobPlan, OpPlan, PlannedChange, PlannedStep};
 use serde_json::{Value, json};
 
 use crate::context::Context;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gantry_model::ids::JobId;
+use gantry_model::jobs::plan::JobPlan;
+use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::messages::USER_SOURCE;
-use gantry_model::plan::JobPlan;
 use gantry_model::query::{Cell, Resource};
-use gantry_model::steps::{StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::watch;

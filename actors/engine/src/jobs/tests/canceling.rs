@@ -3,9 +3,9 @@
 use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::Step;
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::Step;
 
 use super::super::{CallEnd, JobEffect, JobEvent};
 use super::driver::Driver;
@@ -213,8 +213,10 @@ fn a_job_that_waits_for_the_locks_of_its_second_opcode_is_canceled_there() {
     driver.occupy();
     driver.feed(JobEvent::Declared(Ok(super::super::LockStage {
         changes: vec![(
-            gantry_model::locks::LockName::node(crate::state::tests::sample::node_id(2)),
-            gantry_model::locks::LockChange::Hold(gantry_model::locks::LockMode::Exclusive),
+            gantry_model::jobs::locks::LockName::node(crate::state::tests::sample::node_id(2)),
+            gantry_model::jobs::locks::LockChange::Hold(
+                gantry_model::jobs::locks::LockMode::Exclusive,
+            ),
         )],
         last: true,
     })));

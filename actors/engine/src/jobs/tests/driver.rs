@@ -6,11 +6,11 @@ use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch, Serial};
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Direction, StepId};
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Direction, StepId};
 
 use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, Next};
 use super::script::OpScript;
@@ -98,7 +98,7 @@ impl Driver {
         driver
     }
 
-    pub(super) fn of(steps: impl IntoIterator<Item = gantry_model::steps::Step>) -> Self {
+    pub(super) fn of(steps: impl IntoIterator<Item = gantry_model::jobs::steps::Step>) -> Self {
         Self::new(vec![OpScript::new(steps)])
     }
 

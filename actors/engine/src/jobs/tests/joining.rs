@@ -1,9 +1,9 @@
 //! Changes of the configuration, and what follows them, in one entry.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Direction, Step};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::{Direction, Step};
 
 use super::super::join::JOINED_MAX;
 use super::super::{JobEffect, JobEvent};

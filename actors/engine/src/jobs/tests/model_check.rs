@@ -24,11 +24,11 @@ use std::hash::{Hash, Hasher};
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, ReignId};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Direction, Step, StepId, StepResult};
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest, TestDelay};
 use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Direction, Step, StepId, StepResult};
 use gantry_model::units::Timestamp;
 use guards::{Guard, release_of};
 use late::Late;
@@ -404,7 +404,7 @@ impl World {
                 name == other && job != other_job && alone
             })
         });
-        let crowded = |row: gantry_model::locks::LockRow| {
+        let crowded = |row: gantry_model::jobs::locks::LockRow| {
             row.mode == Some(LockMode::Exclusive) && row.owners.len() > 1
         };
         conflict || self.table.rows().into_iter().any(crowded)

@@ -2,10 +2,10 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
+use gantry_model::jobs::steps::{Direction, Step};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::rpc::calls::CallOutcome;
-use gantry_model::steps::{Direction, Step};
 
 use super::super::{CallEnd, JobEvent};
 use super::driver::{Crash, Driver};

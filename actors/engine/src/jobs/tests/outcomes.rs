@@ -1,9 +1,9 @@
 //! Calls whose fate is unknown, and answers that come too late.
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::Direction;
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::Direction;
 
 use super::super::{CallEnd, JobEffect, JobEvent, RETRY_MAX};
 use super::driver::Driver;

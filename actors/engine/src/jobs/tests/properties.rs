@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Direction, Step};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::{Act, Direction, Step};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 

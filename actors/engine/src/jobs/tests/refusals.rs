@@ -2,9 +2,9 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
+use gantry_model::jobs::steps::{Direction, PlanRecord, STEPS_MAX, Step, StepResult};
 use gantry_model::opcodes::{JobStatus, NewJob};
 use gantry_model::rpc::calls::CallOutcome;
-use gantry_model::steps::{Direction, PlanRecord, STEPS_MAX, Step, StepResult};
 
 use super::super::{CallEnd, JobEffect, JobEvent};
 use super::driver::Driver;

@@ -1,9 +1,9 @@
 //! What a new leader does with a job that was under way.
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::Direction;
 use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::Direction;
 
 use super::super::{CallEnd, JobEffect, JobEvent};
 use super::driver::Driver;

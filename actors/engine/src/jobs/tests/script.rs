@@ -4,10 +4,10 @@ use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::OpCommon;
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskWriteImage, InstanceStop, NodeCall};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 
 use crate::state::tests::sample::{disk, instance, instance_id, instance_name, node_id};

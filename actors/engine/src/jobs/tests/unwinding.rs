@@ -2,8 +2,8 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::LogKind;
+use gantry_model::jobs::steps::{Act, Direction, StepResult};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::{Act, Direction, StepResult};
 
 use super::driver::Driver;
 use super::script::{OpScript, add, create, mark_act, wait, write};

@@ -1,7 +1,7 @@
 //! Jobs that go their way: success, dry run, several opcodes.
 
+use gantry_model::jobs::steps::Direction;
 use gantry_model::opcodes::{JobStatus, OpCommon};
-use gantry_model::steps::Direction;
 
 use super::super::JobEffect;
 use super::driver::Driver;

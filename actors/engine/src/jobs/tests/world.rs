@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ReignId;
+use gantry_model::jobs::steps::{Direction, StepId, StepResult};
 use gantry_model::rpc::calls::{CallOutcome, NodeCall};
-use gantry_model::steps::{Direction, StepId, StepResult};
 
 use super::super::CallEnd;
 

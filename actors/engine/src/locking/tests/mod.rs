@@ -4,7 +4,7 @@
 //! `node/a=x`, `=s` and `=-`: exclusive, shared, released. Effects are compared as lines of text.
 
 use gantry_model::ids::{JobAttempt, JobId};
-use gantry_model::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
+use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, LockName};
 
 use super::{LockEffect, LockEvent, LockTable};
 

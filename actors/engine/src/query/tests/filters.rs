@@ -3,7 +3,7 @@
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::locks::{LockMode, LockName, LockRow};
+use gantry_model::jobs::locks::{LockMode, LockName, LockRow};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::JobStatus;
 use gantry_model::query::Resource;

@@ -6,7 +6,7 @@ use gantry_model::config::DiskTemplate;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, RunEpoch};
 use gantry_model::jobs::JobRecord;
-use gantry_model::locks::LockRow;
+use gantry_model::jobs::locks::LockRow;
 use gantry_model::messages::{ClusterInfo, Report};
 use gantry_model::opcodes::JobStatus;
 use gantry_model::params::HypervisorKind;

@@ -3,9 +3,9 @@
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, ReignId};
+use gantry_model::jobs::steps::{Act, STEPS_MAX, Step, StepResult};
 use gantry_model::jobs::{JobRecord, LogKind};
 use gantry_model::opcodes::JobStatus;
-use gantry_model::steps::{Act, STEPS_MAX, Step, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::sample::{Log, began, held, instance, instance_id, new_job};

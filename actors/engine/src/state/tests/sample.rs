@@ -14,11 +14,11 @@ use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, JobId, NodeUuid, ReignId, Revision, RunEpoch,
     Serial,
 };
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::PlanRecord;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
 use gantry_model::opcodes::{NewJob, OpRequest, TestDelay};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
-use gantry_model::steps::PlanRecord;
 use gantry_model::units::{MiB, Timestamp};
 use gantry_wire::RequestId;
 use uuid::Uuid;

@@ -2,8 +2,8 @@
 //!
 //! Adding one: a struct in a noun file, one line in the table below, a handler with its `recover`
 //! in the node crate (the build fails without). A call is complete (the node keeps no
-//! configuration), absolute (never "one more"), and named by its [`StepId`](crate::steps::StepId),
-//! so that it can be sent again after any crash.
+//! configuration), absolute (never "one more"), and named by its
+//! [`StepId`](crate::jobs::steps::StepId), so that it can be sent again after any crash.
 
 mod backups;
 mod copies;
@@ -49,7 +49,7 @@ use crate::errors::Fault;
 use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::oob::OobAnswer;
-use crate::progress::Progress;
+use crate::rpc::progress::Progress;
 
 /// How long a call may take without making progress. The classes follow Ganeti's (appendix B).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,9 +4,9 @@
 //! later shortens its patience, and has its own turn afterwards, which then finds the guest down.
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::StepId;
 use gantry_model::messages::{CallNode, Haste, HastenStop};
 use gantry_model::rpc::calls::NodeCall;
-use gantry_model::steps::StepId;
 use gantry_model::units::Millis;
 use gantry_runtime::{Context, Handler, Reply};
 use tokio::time::Instant;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use gantry_backup::{Archive, Lender};
 use gantry_hv::{Left, Progress};
 use gantry_model::config::backups::Repository;
-use gantry_model::progress::{self, Activity};
 use gantry_model::rpc::calls::LiveRestore;
+use gantry_model::rpc::progress;
+use gantry_model::rpc::progress::Activity;
 use tokio::time::Instant;
 
 use super::sources::{check_scratch, scratch_files};

@@ -7,11 +7,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::config::{MirrorState, ReplicaTrouble, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::rpc::calls::{
     Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
     Recovery, ReplicaChange,
 };
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;

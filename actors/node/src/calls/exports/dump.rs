@@ -18,10 +18,10 @@ use gantry_hv::{Left, Patience};
 use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::NodeUuid;
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::rpc::calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
 };
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use gantry_host::{BulkWriter, Command, ImagePaths};
 use gantry_model::config::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::ids::ImageUuid;
-use gantry_model::progress::{Activity, Progress};
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_storage::{check_checksum, listed_checksum};
 
 use crate::calls::disk::transfer::{Failure, on_thread};

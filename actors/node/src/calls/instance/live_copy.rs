@@ -10,10 +10,11 @@ use gantry_hv::{
 use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::progress::{self, Activity};
 use gantry_model::rpc::calls::{
     Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
 };
+use gantry_model::rpc::progress;
+use gantry_model::rpc::progress::Activity;
 use gantry_wire::ErrorChain;
 use tokio::net::UnixStream;
 

@@ -7,11 +7,11 @@ use gantry_hv::{HvError, Hypervisor, MigrationIntent};
 use gantry_model::config::{GuestSpec, MirrorRole};
 use gantry_model::errors::Fault;
 use gantry_model::params::HypervisorKind;
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::rpc::calls::{
     Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
     Recovery, Sending,
 };
+use gantry_model::rpc::progress::{Activity, Progress};
 use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 

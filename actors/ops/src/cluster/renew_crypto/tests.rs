@@ -7,8 +7,8 @@ use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, StepRecord, StepResult};
 use gantry_model::opcodes::{ClusterRenewCrypto, OpCode};
-use gantry_model::steps::{Act, StepRecord, StepResult};
 
 use crate::rig::{Rig, node_id};
 use crate::samples::{renew_authority, renew_nodes};

@@ -4,7 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::metadata::NIC_PREFIX;
 use gantry_model::config::{Instance, OrNone};
 use gantry_model::errors::Fault;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, IpChoice, NicRequest};
 use gantry_model::params::HypervisorKind;

@@ -7,11 +7,11 @@ use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::config::{Address, Defaults, Network, Nic, NicOverrides, parse_mac};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NicUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::Step;
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::opcodes::{IpChoice, NicRequest};
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::Step;
 
 use crate::steps::guest;
 use crate::{wrong_input, wrong_state};

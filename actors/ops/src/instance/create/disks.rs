@@ -10,12 +10,12 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::is_plain_path;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskRename};
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

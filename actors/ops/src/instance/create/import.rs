@@ -11,13 +11,13 @@ use gantry_model::config::os::OsScript;
 use gantry_model::config::{Address, Disk, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::PrivateParams;
 use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};

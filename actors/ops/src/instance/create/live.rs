@@ -7,10 +7,10 @@ use gantry_model::config::Disk;
 use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::InstanceName;
 use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
-use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
 
 use super::{Plan, begin_first_run};

@@ -7,10 +7,10 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 
 use crate::need;
 use crate::steps::mirror;

@@ -5,10 +5,10 @@ use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::config::{Defaults, NICS_MAX, Nic};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Act, Step};
 
 use crate::instance::checks::communication;
 use crate::instance::checks::nics::{Wiring, check_request, of_nic};

@@ -13,7 +13,7 @@ use gantry_model::config::os::usable;
 use gantry_model::config::{Cluster, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use gantry_model::config::{AdminState, DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::steps::Act;
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::{HypervisorKind, PrivateParams};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::GuestState;
-use gantry_model::steps::Act;
 use gantry_model::units::MiB;
 use serde_json::json;
 

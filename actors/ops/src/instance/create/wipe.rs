@@ -3,8 +3,8 @@
 
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::DiskWipe;
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
@@ -70,7 +70,7 @@ pub(crate) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
 mod tests {
     use std::sync::Arc;
 
-    use gantry_model::steps::STEPS_MAX;
+    use gantry_model::jobs::steps::STEPS_MAX;
 
     use super::*;
     use crate::rig::{Rig, all_steps};

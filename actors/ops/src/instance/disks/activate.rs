@@ -8,11 +8,11 @@ use gantry_model::config::replicas::Handover;
 use gantry_model::config::{Instance, ReplicaTrouble};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
 use gantry_model::rpc::calls::{DiskActivate, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::steps::mirror::Replicas;

@@ -13,12 +13,12 @@ use gantry_model::config::{DISKS_MAX, Defaults, Disk, Growth, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::rpc::calls::{DiskGrow, InstanceResizeDisk};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 

@@ -9,11 +9,11 @@ use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::deltas::{Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 use gantry_model::rpc::calls::{DiskAwaitSync, ReplicaChange};
 use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
-use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

@@ -8,10 +8,10 @@ use gantry_model::config::replicas::ReplicaUpdate;
 use gantry_model::config::{Instance, Node, ReplicaTrouble};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::InstanceResolveSplitBrain;
 use gantry_model::rpc::calls::ReplicaChange;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -9,11 +9,11 @@ use gantry_model::config::{Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::{MigrationLimits, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::rpc::report::{GuestReport, GuestState};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::live::resume;

@@ -9,6 +9,7 @@ use gantry_model::config::{GuestSpec, Instance, MirrorRole, Node, OpenMigration,
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::{HvParams, MigrationMode};
@@ -17,7 +18,6 @@ use gantry_model::rpc::calls::{
     InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage, ReplicaChange,
 };
 use gantry_model::rpc::facts::{Facts, FittingVersions, MovableGuest, Question};
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 

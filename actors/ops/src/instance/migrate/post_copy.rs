@@ -2,10 +2,10 @@
 
 use gantry_model::config::{Instance, Node};
 use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::{
     InstanceMigrate, InstanceResume, MigrationLimits, MigrationStage, Sending,
 };
-use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 
 use super::live::resume;

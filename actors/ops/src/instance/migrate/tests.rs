@@ -2,11 +2,11 @@
 
 use gantry_model::config::MirrorRole;
 use gantry_model::ids::RunEpoch;
+use gantry_model::jobs::steps::StepResult;
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, Sending};
 use gantry_model::rpc::facts::{Fact, FittingVersions};
 use gantry_model::rpc::report::{GuestReport, GuestState};
-use gantry_model::steps::StepResult;
 
 use super::*;
 use crate::rig::{Rig, all_steps, node_id};

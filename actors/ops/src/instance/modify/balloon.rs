@@ -4,10 +4,10 @@ use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::InstanceSetParams;
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug};
 use gantry_model::rpc::facts::{Facts, Question};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
 use super::Plan;

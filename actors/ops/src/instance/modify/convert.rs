@@ -8,11 +8,11 @@ use gantry_model::config::disks::{DiskKind, NewDisk};
 use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::HypervisorKind;
 use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
-use gantry_model::steps::{Act, Step};
 
 use super::Plan;
 use crate::instance::create::{check_disk, check_enabled, create_replica, wipe_parts};

@@ -12,7 +12,7 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,

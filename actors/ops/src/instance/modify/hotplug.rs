@@ -8,9 +8,9 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Disk, Nic};
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::params::HvParams;
 use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
-use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, only_in};

@@ -3,8 +3,8 @@
 use gantry_engine::jobs::Next;
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::rpc::facts::Fact;
-use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;
 
 use crate::rig::{Rig, all_steps, node_id};

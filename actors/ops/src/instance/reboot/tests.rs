@@ -3,11 +3,11 @@
 use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{InstanceReboot, RebootType};
 use gantry_model::rpc::calls::NodeCall;
 use gantry_model::rpc::facts::Fact;
 use gantry_model::rpc::report::GuestState;
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
 
 use crate::rig::{Rig, all_steps, instance, instance_id};

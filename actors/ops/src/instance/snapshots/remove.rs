@@ -4,10 +4,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::SnapshotState;
 use gantry_model::errors::Fault;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::InstanceRemoveSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::Facts;
-use gantry_model::steps::{Step, StepRecord};
 
 use super::{Subject, check_not_reverting};
 use crate::LogicalUnit;

@@ -5,10 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::config::SnapshotState::{Incomplete, Ready, Reverting};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::InstanceRevertSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord};
 
 use super::{Subject, check_not_reverting};
 use crate::steps::growth::check_finished;

@@ -7,10 +7,10 @@ use gantry_model::config::{
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, SnapshotUuid};
+use gantry_model::jobs::steps::{Step, StepRecord, StepResult};
 use gantry_model::opcodes::InstanceTakeSnapshot;
 use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Step, StepRecord, StepResult};
 
 use super::Subject;
 use crate::steps::disk_damage::check_intact;

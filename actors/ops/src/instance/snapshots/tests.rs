@@ -2,8 +2,8 @@
 
 use gantry_model::config::DiskTemplate::{File, Plain};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{StepRecord, StepResult};
 use gantry_model::opcodes::OpCode;
-use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;
 
 use crate::rig::{Rig, all_steps, done};

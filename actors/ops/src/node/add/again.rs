@@ -12,9 +12,9 @@ use gantry_model::config::{Node, NodeChange, NodeRole, NodeTerms, NodeTermsError
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeAdd;
-use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
 use super::check_addresses;

@@ -11,12 +11,12 @@ use gantry_model::config::disks::Fencing;
 use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::jobs::locks::{LockMode, LockName};
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
 use gantry_model::rpc::calls::InstanceStop;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::rpc::report::{GuestReport, GuestState};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 

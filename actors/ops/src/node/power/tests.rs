@@ -2,10 +2,10 @@
 
 use gantry_engine::jobs::Next;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, StepRecord, StepResult};
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode};
 use gantry_model::rpc::calls::{Answered, NodeOob};
-use gantry_model::steps::{Act, StepRecord, StepResult};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
 

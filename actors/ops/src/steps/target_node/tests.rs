@@ -1,7 +1,7 @@
 //! Instances that leave their node for one that nobody has named.
 
 use gantry_model::config::DiskTemplate;
-use gantry_model::locks::LockName;
+use gantry_model::jobs::locks::LockName;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, InstanceMigrate, OpCode};
 use gantry_model::rpc::facts::Fact;

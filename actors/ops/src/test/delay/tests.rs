@@ -1,9 +1,9 @@
 //! Tests of OP_TEST_DELAY.
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::steps::{Act, StepResult};
 use gantry_model::opcodes::{DELAY_MAX, OpCode, TestDelay};
 use gantry_model::rpc::calls::{CallAnswer, NodeCall};
-use gantry_model::steps::{Act, StepResult};
 use gantry_model::units::Millis;
 
 use crate::rig::{Rig, all_steps, journal, node_id, node_name};

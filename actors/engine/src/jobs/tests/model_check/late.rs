@@ -1,8 +1,8 @@
 //! Messages of the old leader's job actors that outlive it.
 
 use gantry_model::ids::JobAttempt;
-use gantry_model::locks::{LockChange, LockName};
-use gantry_model::steps::StepId;
+use gantry_model::jobs::locks::{LockChange, LockName};
+use gantry_model::jobs::steps::StepId;
 use stateright::Property;
 
 use super::guards::Guard;

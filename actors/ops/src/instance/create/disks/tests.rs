@@ -2,9 +2,9 @@
 
 use gantry_model::config::{DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::steps::{Act, StepResult};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::rpc::calls::{Allocation, Answered, DiskCreate, NodeCall};
-use gantry_model::steps::{Act, StepResult};
 use gantry_model::units::MiB;
 
 use crate::rig::{Rig, done, node_id};

@@ -3,8 +3,8 @@
 use gantry_model::config::{AdminState, Disk, DiskTemplate, InstancePolicy};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::FaultCode;
+use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::{InstanceGrowDisk, OpCode, RebootType};
-use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
 use crate::rig::{Rig, all_steps, instance, node_id};

@@ -9,11 +9,11 @@ use gantry_model::config::disks::{DiskKind, Reach};
 use gantry_model::config::{GuestSpec, Instance, Node};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
+use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::MigrationMode;
 use gantry_model::rpc::calls::{CopyStage, Receiver};
 use gantry_model::rpc::facts::{FactQuery, Facts};
-use gantry_model::steps::{Act, Step, StepRecord};
 
 use super::super::{cannot_move, movable};
 use super::{Migration, prepare, resume, send_memory};

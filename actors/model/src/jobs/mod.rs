@@ -1,13 +1,18 @@
-//! Jobs and their records (rows Q20–Q24).
+//! Jobs and their records (rows Q20–Q24), with their locks, steps and plans.
+
+pub mod hook_plan;
+pub mod locks;
+pub mod plan;
+pub mod steps;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
+use crate::jobs::steps::{Act, PlanRecord, StepRecord};
 use crate::opcodes::{JobStatus, OpRequest};
-use crate::progress::{Activity, Progress};
-use crate::steps::{Act, PlanRecord, StepRecord};
+use crate::rpc::progress::{Activity, Progress};
 use crate::units::Timestamp;
 
 /// Kind of a line in a job's log (Q38).
@@ -186,8 +191,8 @@ impl JobRecord {
         JobStatus::of_job(self.ops.iter().map(|op| op.status))
     }
 
-    /// Whether it waits for a guest, as [`Act::awaits_guest`](crate::steps::Act::awaits_guest)
-    /// says, or for a long transfer. It stops waiting when it is canceled.
+    /// Whether it waits for a guest, as [`Act::awaits_guest`] says, or for a long transfer.
+    /// It stops waiting when it is canceled.
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);

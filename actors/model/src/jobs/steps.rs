@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::deltas::ConfigDelta;
 use crate::errors::{Fault, FaultCode};
-use crate::hook_plan::HookPlan;
 use crate::hooks::HookPhase;
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
-use crate::locks::{LockMode, LockName};
+use crate::jobs::hook_plan::HookPlan;
+use crate::jobs::locks::{LockMode, LockName};
 use crate::rpc::calls::{
     Answered, CallOutcome, CopyStage, MigrationStage, NodeCall, SnapshotAction,
 };

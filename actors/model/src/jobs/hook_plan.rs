@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::hooks::{CONFIG_UPDATE, HookPhase};
 use crate::ids::NodeUuid;
-use crate::locks::{LockMode, LockName};
+use crate::jobs::locks::{LockMode, LockName};
+use crate::jobs::steps::{Act, Step};
 use crate::names::NodeName;
 use crate::rpc::calls::NodeRunHooks;
-use crate::steps::{Act, Step};
 use crate::units::Millis;
 
 /// When in the course of an opcode a hook runs.

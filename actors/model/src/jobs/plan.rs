@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ids::Revision;
-use crate::locks::LockMode;
+use crate::jobs::locks::LockMode;
 use crate::opcodes::NewJob;
 
 /// What a job would do.
