@@ -18,6 +18,7 @@ pub mod options;
 pub mod output;
 pub mod parse;
 pub mod program;
+pub mod spelling;
 pub mod suggest;
 pub mod target_nodes;
 pub mod terminal;

@@ -11,7 +11,7 @@ use gantry_framework::parse::ParseError;
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_framework::parse::duration::parse_duration;
 use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
-use gantry_framework::suggest::nearest;
+use gantry_framework::spelling::nearest;
 use gantry_model::config::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;

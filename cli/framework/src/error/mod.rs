@@ -17,7 +17,7 @@ use crate::parse::disk::DisksError;
 use crate::parse::filter::WantedError;
 use crate::parse::nic::NicsError;
 use crate::parse::params::ParamsError;
-use crate::suggest::nearest;
+use crate::spelling::nearest;
 
 /// Which exit code a failure deserves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

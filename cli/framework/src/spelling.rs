@@ -1,0 +1,71 @@
+//! Finds the known name that a misspelled one most likely means.
+
+/// Most changed characters between a name and its suggestion. Three find most typing errors; more
+/// suggest names that were not meant.
+const DISTANCE_MAX: usize = 3;
+
+/// Longest name that is compared: of DNS. The comparison takes the square of it.
+const NAME_CHARS_MAX: usize = gantry_model::names::NAME_BYTES_MAX;
+
+/// The known name that is nearest, if one is near enough. Of equally near ones the first.
+pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    known
+        .iter()
+        .flat_map(|candidate| beginnings(candidate).map(move |part| (part, *candidate)))
+        .map(|(part, candidate)| (distance(name, part), part, candidate))
+        .filter(|(distance, part, _)| *distance <= DISTANCE_MAX.min(part.len() / 3 + 1))
+        .min_by_key(|(distance, _, _)| *distance)
+        .map(|(_, _, candidate)| candidate)
+}
+
+/// A name and its beginnings up to a dot: each may have been meant (C208).
+fn beginnings(name: &str) -> impl Iterator<Item = &str> {
+    let dots = name.match_indices('.').map(|(at, _)| at);
+    dots.chain(std::iter::once(name.len())).map(|end| &name[..end])
+}
+
+/// How many characters must be changed, added or taken away (Levenshtein).
+fn distance(a: &str, b: &str) -> usize {
+    let a: Vec<char> = a.chars().take(NAME_CHARS_MAX).collect();
+    let b: Vec<char> = b.chars().take(NAME_CHARS_MAX).collect();
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, from) in a.iter().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, to) in b.iter().enumerate() {
+            let changed = diagonal + usize::from(from != to);
+            diagonal = row[j + 1];
+            row[j + 1] = changed.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distances_count_single_changes() {
+        for (a, b, expected) in [
+            ("", "", 0),
+            ("web1", "web1", 0),
+            ("web1", "wbe1", 2),
+            ("web", "web1", 1),
+            ("", "ab", 2),
+        ] {
+            assert_eq!(distance(a, b), expected, "{a} {b}");
+            assert_eq!(distance(b, a), expected, "{b} {a}");
+        }
+    }
+
+    #[test]
+    fn only_near_names_are_suggested() {
+        let known = ["web1", "web2", "database.example"];
+        assert_eq!(nearest("weeb1", &known), Some("web1"));
+        assert_eq!(nearest("databse.example", &known), Some("database.example"));
+        assert_eq!(nearest("databse", &known), Some("database.example"));
+        assert_eq!(nearest("mail", &known), None);
+        assert_eq!(nearest("x", &["y"]), Some("y"));
+    }
+}
