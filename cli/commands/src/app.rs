@@ -2,8 +2,6 @@
 
 use std::ffi::OsString;
 
-use crate::arity::wrong_arguments;
-use crate::usage_list::usage_list;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, Subcommand};
 use gantry_framework::context::Context;
@@ -14,6 +12,7 @@ use gantry_framework::parse::words::split_words;
 use gantry_framework::program::{GANTRY, Program};
 use gantry_htools::{PlacementCommand, as_clap_reads_it, completions};
 
+use crate::arity::wrong_arguments;
 use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
 use crate::debug::DebugCommand;
@@ -35,6 +34,7 @@ use crate::top::{
     complete, completion, daemon, demo, doctor, history, install, join, monitor, simulate,
     uninstall,
 };
+use crate::usage_list::usage_list;
 
 /// The noun of the placement tools.
 const PLACEMENT: &str = "placement";
@@ -149,9 +149,9 @@ impl GantryCommand {
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
             Self::Doctor(args) => doctor::run(ctx, args).await,
-            Self::Install(args) => install::run(ctx, &args),
+            Self::Install(args) => install::run(ctx, &args, command_of),
             Self::Uninstall(args) => uninstall::run(ctx, &args),
-            Self::Complete(args) => complete::run(ctx, args).await,
+            Self::Complete(args) => complete::run(ctx, args, command_of).await,
             Self::Completion(args) => completion::run(ctx, &args),
         }
     }

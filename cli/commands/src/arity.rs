@@ -161,10 +161,10 @@ fn takes_next(root: &Command, word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::app::command_of;
     use gantry_framework::program::Program;
 
     use super::*;
+    use crate::app::command_of;
 
     // covers: C200
     #[test]

@@ -13,6 +13,7 @@ mod arity;
 mod backup;
 mod cluster;
 mod compat;
+mod confd;
 mod debug;
 mod filter;
 mod gateway;

@@ -53,10 +53,10 @@ fn wrapped(text: &str, chars_max: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::app::command_of;
     use gantry_framework::program::Program;
 
     use super::*;
+    use crate::app::command_of;
 
     // covers: C224
     #[test]

@@ -36,7 +36,9 @@ use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::instance::{default_template, os_parameters, private_changes};
+use crate::instance::default_template;
+use crate::os::hidden_parameters::private_changes;
+use crate::os::parameters::os_parameters;
 
 /// Move instances to another cluster
 ///

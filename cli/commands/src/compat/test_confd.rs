@@ -7,7 +7,7 @@ use gantry_framework::output::python::python_str;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::gateway::confd::{
+use crate::confd::{
     CANDIDATE_ADDRESSES, ConfdArgs, INSTANCE_ADDRESSES, MASTER, NODE_ADDRESSES, NODE_OF_ADDRESS,
     NODE_ROLE, PING, ask,
 };

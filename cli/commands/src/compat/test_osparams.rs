@@ -8,7 +8,7 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_model::opcodes::TestOsParams;
 use gantry_model::params::PrivateParams;
 
-use crate::instance::os_parameters;
+use crate::os::parameters::os_parameters;
 
 /// Run a job with secret OS parameters, to check that they are not shown
 ///

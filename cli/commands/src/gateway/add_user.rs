@@ -7,7 +7,7 @@ use gantry_framework::machine::tools::GatewayUser;
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
-use super::DirectoryArgs;
+use crate::installation::gateway::DirectoryArgs;
 
 /// In characters. The shortest one is hard to guess at the rate that the gateway allows.
 const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;

@@ -41,7 +41,7 @@ pub(crate) struct KeyArgs {
     /// Directory of the gateways; nodes without it are left out
     #[arg(
         long, value_name = "DIR", value_hint = clap::ValueHint::DirPath,
-        env = "GANTRY_GATEWAY_DIRECTORY", default_value = super::DIRECTORY
+        env = "GANTRY_GATEWAY_DIRECTORY", default_value = crate::installation::gateway::DIRECTORY
     )]
     gateway_directory: PathBuf,
 }

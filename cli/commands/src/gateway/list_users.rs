@@ -8,7 +8,7 @@ use gantry_framework::options::ListArgs;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;
 
-use super::DirectoryArgs;
+use crate::installation::gateway::DirectoryArgs;
 
 /// List the users of the remote API and the web interface
 ///

@@ -2,22 +2,14 @@
 
 mod add_user;
 mod collect;
-pub(crate) mod confd;
 pub(crate) mod keys;
 mod list_users;
 mod query_config;
 mod remove_user;
 mod run;
 
-use std::path::PathBuf;
-
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-
-/// The account of the service, and its directory below /var/lib.
-pub(crate) const USER: &str = "gantry-gateway";
-
-const DIRECTORY: &str = "/var/lib/gantry-gateway";
 
 /// Commands on the gateway of this machine.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -43,14 +35,4 @@ impl GatewayCommand {
             Self::TestConfd(args) => crate::compat::test_confd::run(ctx, args).await,
         }
     }
-}
-
-#[derive(Clone, Debug, clap::Args)]
-struct DirectoryArgs {
-    /// Directory with the gateway's users, keys and audit log
-    #[arg(
-        long, value_name = "DIR", value_hint = clap::ValueHint::DirPath,
-        env = "GANTRY_GATEWAY_DIRECTORY", default_value = DIRECTORY
-    )]
-    directory: PathBuf,
 }

@@ -5,7 +5,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::output::python::python_str;
 use serde_json::json;
 
-use super::confd::{CONFIGURATION, ConfdArgs, why};
+use crate::confd::{CONFIGURATION, ConfdArgs, why};
 
 /// Read values of the configuration from confd
 ///

@@ -4,7 +4,7 @@ use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use serde_json::json;
 
-use super::DirectoryArgs;
+use crate::installation::gateway::DirectoryArgs;
 
 /// Remove a user of the remote API and the web interface
 ///

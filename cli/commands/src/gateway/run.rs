@@ -10,7 +10,7 @@ use gantry_framework::machine::tools::{GatewayArgs, OidcArgs};
 use gantry_framework::parse::ParseError;
 use gantry_framework::parse::address::socket_address;
 
-use super::DirectoryArgs;
+use crate::installation::gateway::DirectoryArgs;
 
 const GANETI: &str = "Services for Ganeti's tools";
 const OIDC: &str = "Login through OpenID Connect";

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Command;
 use gantry_framework::error::CommandError;
 use gantry_framework::program::{GANTRY, LINKS, Program};
 
 use crate::installation::layout::{Directory, Layout};
+use crate::installation::shells::{Shell, script};
 use crate::installation::{manual, unit};
-use crate::top::completion::{Shell, script};
 
 /// What is in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,11 +28,16 @@ pub(crate) struct File {
     pub(crate) content: Content,
 }
 
-/// Everything that is installed. The service uses `state_dir`.
+/// Everything that is installed. The service uses `state_dir`, and the manual pages describe the
+/// command lines that `command_of` defines.
 ///
 /// # Errors
 /// When a path cannot be written into the unit.
-pub(crate) fn files(layout: &Layout, state_dir: &Path) -> Result<Vec<File>, CommandError> {
+pub(crate) fn files(
+    layout: &Layout,
+    state_dir: &Path,
+    command_of: fn(Program) -> Command,
+) -> Result<Vec<File>, CommandError> {
     let program = layout.path(Directory::Programs).join(GANTRY);
     let unit = Content::Text(unit::text(&program, state_dir)?.into());
     let mut files = vec![File { path: layout.unit(), content: unit }];
@@ -52,7 +58,7 @@ pub(crate) fn files(layout: &Layout, state_dir: &Path) -> Result<Vec<File>, Comm
     }
     for program in Program::ALL {
         let name = program.name();
-        for (page, text) in manual::pages_of(program)? {
+        for (page, text) in manual::pages_of(command_of(program))? {
             add(Directory::Manual, &page, Content::Text(text));
         }
         // Bash and fish look for a file with the name of the command.

@@ -2,9 +2,6 @@
 
 use clap::Command;
 use clap_mangen::Man;
-use gantry_framework::program::Program;
-
-use crate::app::command_of;
 
 /// The section of the manual: commands of administrators, as with Ganeti's pages.
 const SECTION: &str = "8";
@@ -13,8 +10,8 @@ const SECTION: &str = "8";
 ///
 /// # Errors
 /// Writing to memory does not fail.
-pub(super) fn pages_of(program: Program) -> std::io::Result<Vec<(String, Vec<u8>)>> {
-    let mut command = command_of(program).disable_help_subcommand(true);
+pub(super) fn pages_of(program: Command) -> std::io::Result<Vec<(String, Vec<u8>)>> {
+    let mut command = program.disable_help_subcommand(true);
     command.build();
     let mut pages = Vec::new();
     add_pages(command, &mut pages)?;

@@ -8,7 +8,9 @@
 
 pub(crate) mod contents;
 pub(crate) mod disk;
+pub(crate) mod gateway;
 pub(crate) mod layout;
 mod manual;
 pub(crate) mod record;
+pub(crate) mod shells;
 pub(crate) mod unit;

@@ -120,7 +120,7 @@ WantedBy=multi-user.target
 /// When a path cannot be written into a unit.
 pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
     let (program, state_dir) = (word(program)?, word(state_dir)?);
-    let user = crate::gateway::USER;
+    let user = crate::installation::gateway::USER;
     Ok(format!(
         "\
 # Installed with Gantry. `gantry local users-setup` creates its user. Options are variables, which

@@ -1,7 +1,5 @@
 //! `gantry instance add` (C60)
 
-use std::collections::BTreeMap;
-
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
 use gantry_framework::jobs::run_job;
@@ -10,7 +8,7 @@ use gantry_framework::output::time::format_log_time;
 use gantry_framework::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
 use gantry_framework::parse::disk::{DiskOption, collect_disks, parse_disk};
 use gantry_framework::parse::duration::parse_duration;
-use gantry_framework::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use gantry_framework::parse::keyval::{KeyValues, parse_named_key_values};
 use gantry_framework::parse::nic::{NicOption, collect_nics, parse_nic};
 use gantry_framework::parse::node_pair::{NodePair, parse_node_pair};
 use gantry_framework::parse::params::{backend_overrides, hypervisor_overrides};
@@ -24,9 +22,10 @@ use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
 use gantry_model::units::{MiB, Millis};
 
-use super::hidden_parameters::HiddenParameters;
 use super::like::{self, Definition};
 use crate::image::{CloudInitArgs, PublishedArgs};
+use crate::os::hidden_parameters::HiddenParameters;
+use crate::os::parameters::os_parameters;
 
 /// Create an instance
 ///
@@ -414,18 +413,4 @@ pub(crate) async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTempla
     info.cluster.enabled_disk_templates.first().copied().ok_or_else(|| {
         CommandError::argument("the cluster has no disk template enabled: give --disk-template")
     })
-}
-
-pub(crate) fn os_parameters(
-    given: Option<&KeyValuesArgument>,
-) -> Result<BTreeMap<String, String>, CommandError> {
-    let mut parameters = BTreeMap::new();
-    for (key, value) in given.iter().flat_map(|list| &list.0) {
-        let KeyValue::Text(text) = value else {
-            let text = format!("OS parameter {key} must be of the form {key}=VALUE");
-            return Err(CommandError::argument(text));
-        };
-        parameters.insert(key.clone(), text.clone());
-    }
-    Ok(parameters)
 }

@@ -12,7 +12,6 @@ mod details;
 mod display;
 mod failover;
 mod grow_disk;
-mod hidden_parameters;
 mod info;
 mod like;
 mod list;
@@ -36,13 +35,11 @@ mod snapshot;
 mod startup;
 mod tags;
 
-pub(crate) use add::{NewInstanceArgs, default_template, os_parameters};
+pub(crate) use add::{NewInstanceArgs, default_template};
 pub(crate) use console::connect;
 pub(crate) use console_io::Line;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-pub(crate) use hidden_parameters::private_changes;
-pub(crate) use modify::os_changes;
 
 /// Commands on instances.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -9,19 +9,19 @@ use gantry_framework::jobs::run_modify;
 use gantry_framework::options::JobArgs;
 use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument};
 use gantry_framework::parse::device_change::{parse_disk_change, parse_nic_change};
-use gantry_framework::parse::keyval::KeyValue;
 use gantry_framework::parse::params::{backend_changes, hypervisor_changes};
 use gantry_framework::parse::template::parse_template;
 use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{
-    DeviceAction, DeviceChange, DiskValues, InstanceSetParams, NicRequest, PARAMETER_DEFAULT,
+    DeviceAction, DeviceChange, DiskValues, InstanceSetParams, NicRequest,
 };
 use gantry_model::query::Resource;
 
-use super::add::os_parameters;
 use super::chosen::{ChosenArgs, Target};
 use super::many::on_each;
+use crate::os::hidden_parameters::private_changes;
+use crate::os::parameters::os_changes;
 
 /// Change the parameters, disks or network interfaces of instances
 ///
@@ -119,7 +119,7 @@ pub(crate) struct Args {
     /// Provider and parameters for new or converted disks of template ext
     #[arg(short = 'e', long, value_name = "provider=NAME,KEY=VALUE,...",
         value_parser = gantry_framework::parse::disk::parse_ext_params)]
-    ext_params: Option<std::collections::BTreeMap<String, String>>,
+    ext_params: Option<BTreeMap<String, String>>,
     /// The secondary node for a conversion to a mirrored template
     #[arg(short = 'n', long, value_name = "NODE")]
     node: Option<NodeName>,
@@ -127,23 +127,12 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-/// OS parameters, with the word for those that are removed.
-pub(crate) fn os_changes(
-    given: Option<&KeyValuesArgument>,
-) -> Result<BTreeMap<String, String>, CommandError> {
-    let mut given = given.cloned().unwrap_or_default();
-    for (_, value) in given.0.iter_mut().filter(|(_, value)| *value == KeyValue::Removed) {
-        *value = KeyValue::Text(PARAMETER_DEFAULT.to_owned());
-    }
-    os_parameters(Some(&given))
-}
-
 fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
     Ok(InstanceSetParams {
         beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
         hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
         osparams: Some(os_changes(args.os_parameters.as_ref())?).filter(|all| !all.is_empty()),
-        osparams_private: super::private_changes(args.os_parameters_private.as_deref())?,
+        osparams_private: private_changes(args.os_parameters_private.as_deref())?,
         instance_name,
         hotplug: !args.no_hotplug,
         runtime_mem: args.runtime_memory,

@@ -8,10 +8,10 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
-use super::add::os_parameters;
 use super::chosen::ChosenArgs;
-use super::hidden_parameters::HiddenParameters;
 use super::many::{confirm_all, submit_all};
+use crate::os::hidden_parameters::HiddenParameters;
+use crate::os::parameters::os_parameters;
 
 /// Reinstall instances
 ///

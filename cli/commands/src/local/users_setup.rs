@@ -6,7 +6,7 @@ use gantry_framework::error::{CommandError, CommandErrorKind, Failure};
 use gantry_wire::LOCAL_GROUPS;
 use serde_json::json;
 
-use crate::gateway::USER;
+use crate::installation::gateway::USER;
 
 /// Create the groups whose members may use Gantry on this machine
 ///

@@ -1,9 +1,11 @@
 //! `gantry os`, `gnt-os`.
 
 mod diagnose;
+pub(crate) mod hidden_parameters;
 mod info;
 mod list;
 mod modify;
+pub(crate) mod parameters;
 
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;

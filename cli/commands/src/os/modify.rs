@@ -13,6 +13,8 @@ use gantry_framework::parse::params::hypervisor_changes;
 use gantry_model::config::os::ListChange;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 
+use super::hidden_parameters::private_changes;
+
 /// Hide or blacklist an OS, or change the defaults of its parameters
 ///
 /// The OS need not be installed yet.
@@ -61,7 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (kind, pairs) in &args.hypervisor_parameters {
         hvparams.entry(kind.clone()).or_default().extend(hypervisor_changes(pairs)?);
     }
-    let private = crate::instance::private_changes(args.os_parameters_private.as_deref())?;
+    let private = private_changes(args.os_parameters_private.as_deref())?;
     let op = ClusterSetParams {
         osparams_private_cluster: (private.names().count() > 0)
             .then(|| [(args.os.clone(), private)].into()),

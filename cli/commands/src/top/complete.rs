@@ -20,8 +20,6 @@ use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::app::command_of;
-
 /// How long a person who presses Tab is kept waiting for names. A daemon on this machine needs some
 /// milliseconds; higher makes the shell seem to hang, lower loses names on a busy machine.
 const PATIENCE: Duration = Duration::from_millis(300);
@@ -55,7 +53,11 @@ struct Expected {
     before: String,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(
+    ctx: &mut Context<'_>,
+    args: Args,
+    command_of: fn(Program) -> Command,
+) -> Result<(), CommandError> {
     let Some((program, words)) = args.words.split_first() else { return Ok(()) };
     let (given, current) = match words.split_last() {
         // Bash has the sign as a word of its own; behind it a value begins.
@@ -63,7 +65,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Some((current, given)) => (given, current.as_str()),
         None => (words, ""),
     };
-    let expected = expected(Program::of_path(program.as_ref()), given, current);
+    let program = Program::of_path(program.as_ref());
+    let expected = expected(program, command_of(program), given, current);
     let mut candidates = expected.words;
     if let Some(objects) = &expected.objects {
         let names = async {
@@ -98,8 +101,8 @@ fn listed_before<'a>(objects: &str, value: &'a str) -> &'a str {
 }
 
 /// What the definitions say may stand at the cursor.
-fn expected(program: Program, given: &[String], current: &str) -> Expected {
-    let mut root = command_of(program).disable_help_subcommand(true);
+fn expected(program: Program, definition: Command, given: &[String], current: &str) -> Expected {
+    let mut root = definition.disable_help_subcommand(true);
     root.build();
     let mut command = &root;
     let mut noun = program.name().trim_start_matches("gnt-").to_owned();
@@ -258,12 +261,14 @@ fn add_names(value: Value, names: &mut BTreeSet<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::app::command_of;
 
     fn at(line: &str) -> Expected {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (program, words) = words.split_first().expect("a program");
         let (current, given) = words.split_last().expect("a word, perhaps empty");
-        expected(Program::of_path(program.as_ref()), given, current)
+        let program = Program::of_path(program.as_ref());
+        expected(program, command_of(program), given, current)
     }
 
     // covers: C217

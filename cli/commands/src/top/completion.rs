@@ -1,22 +1,13 @@
 //! `gantry completion`
 
-use clap::ValueEnum;
+use clap::ValueEnum as _;
 use clap::builder::PossibleValuesParser;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
-use gantry_framework::program::{GANTRY, Program};
+use gantry_framework::program::Program;
 use serde_json::json;
 
-/// The shells that there are scripts for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Shell {
-    /// Bash.
-    Bash,
-    /// Fish.
-    Fish,
-    /// Zsh.
-    Zsh,
-}
+use crate::installation::shells::{Shell, script};
 
 /// Print the completion script for a shell
 ///
@@ -50,56 +41,4 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
         return Ok(());
     }
     ctx.print(&script)
-}
-
-/// Each shell hands over the words up to the cursor, and sorts out what fits by itself.
-pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
-    let all = names.join(" ");
-    match shell {
-        Shell::Bash => format!(
-            r#"_gantry() {{
-    local IFS=$'\n' words=() word glue= cut
-    # Bash splits words at : and =, and replaces only the last part.
-    for word in "${{COMP_WORDS[@]:0:COMP_CWORD+1}}"; do
-        if [[ $glue || $word == [:=] ]]; then words[-1]+=$word; else words+=("$word"); fi
-        [[ $word == [:=] ]] && glue=yes || glue=
-    done
-    cut=${{words[-1]%"${{words[-1]##*[:=]}}"}}
-    COMPREPLY=($({GANTRY} complete -- "${{words[@]}}" 2>/dev/null))
-    COMPREPLY=("${{COMPREPLY[@]#"$cut"}}")
-    if [[ ${{COMPREPLY-}} == *[:=] ]]; then compopt -o nospace 2>/dev/null; fi
-}}
-complete -o default -F _gantry {all}
-"#
-        ),
-        Shell::Zsh => format!(
-            r#"#compdef {all}
-_gantry() {{
-    local -a found
-    found=("${{(@f)$({GANTRY} complete -- "${{(@)words[1,CURRENT]}}" 2>/dev/null)}}")
-    if (( ${{#found[1]}} )); then compadd -a found; else _files; fi
-}}
-# In a directory of fpath, this file is the function, called for the first time.
-if [[ $funcstack[1] == _gantry ]]; then _gantry "$@"; else compdef _gantry {all}; fi
-"#
-        ),
-        // Files only where nothing else can stand, as the other two do by themselves.
-        Shell::Fish => {
-            let function = format!(
-                r#"function __gantry_complete
-    set -l found ({GANTRY} complete -- (commandline -opc) (commandline -ct) 2>/dev/null)
-    if test (count $found) -gt 0
-        printf '%s\n' $found
-    else
-        __fish_complete_path (commandline -ct)
-    end
-end
-"#
-            );
-            let uses = names
-                .iter()
-                .map(|name| format!("complete -c {name} -f -a '(__gantry_complete)'\n"));
-            std::iter::once(function).chain(uses).collect()
-        }
-    }
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use clap::Command;
 use gantry_framework::context::Context;
 use gantry_framework::error::CommandError;
+use gantry_framework::program::Program;
 use serde_json::json;
 
 use crate::installation::contents::{Content, File, files};
@@ -25,14 +27,18 @@ pub(crate) struct Args {
     layout: LayoutArgs,
 }
 
-pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
+pub(crate) fn run(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    command_of: fn(Program) -> Command,
+) -> Result<(), CommandError> {
     let program = ctx.io.program.clone().ok_or_else(|| {
         CommandError::argument("the path of this program is unknown, so it cannot be copied")
     })?;
     let state_dir = ctx.state_dir();
     let state_dir = std::path::absolute(&state_dir).map_err(failed("find", &state_dir))?;
     let layout = Layout::new(&args.layout)?;
-    let files = files(&layout, &state_dir)?;
+    let files = files(&layout, &state_dir, command_of)?;
     let old = Record::read(&layout)?;
     let is_upgrade = old.is_some();
     let old = old.unwrap_or_default();

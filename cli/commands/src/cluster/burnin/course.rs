@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
 use super::phases::{PHASES, Phase, Setup, SkipReason, Subject, op};
-use crate::instance::os_parameters;
+use crate::os::parameters::os_parameters;
 
 /// How long the master may take to hear that a guest runs, after the job that started it.
 const REPORTED: Duration = Duration::from_secs(30);

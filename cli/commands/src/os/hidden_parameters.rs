@@ -10,13 +10,13 @@ use gantry_framework::parse::arguments::{KeyValuesArgument, key_values_argument}
 use gantry_model::params::PrivateParams;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-use super::add::os_parameters;
+use super::parameters::{os_changes, os_parameters};
 
 /// Longest file of parameters: more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct HiddenParameters {
+pub(crate) struct HiddenParameters {
     /// OS parameters that are never displayed
     #[arg(long, value_name = "KEY=VALUE,...")]
     os_parameters_private: Option<String>,
@@ -35,7 +35,7 @@ pub(super) struct HiddenParameters {
 
 impl HiddenParameters {
     /// The private ones and the secret ones.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         ctx: &mut Context<'_>,
     ) -> Result<(PrivateParams, PrivateParams), CommandError> {
@@ -77,7 +77,7 @@ fn parse(
 
 /// The value of `--os-parameters-private` where it changes the present ones.
 pub(crate) fn private_changes(given: Option<&str>) -> Result<PrivateParams, CommandError> {
-    Ok(parse("private", given, super::os_changes)?.into_iter().collect())
+    Ok(parse("private", given, os_changes)?.into_iter().collect())
 }
 
 async fn read_file(

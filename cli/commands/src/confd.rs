@@ -7,7 +7,7 @@ use gantry_framework::error::CommandError;
 use gantry_framework::machine::tools::Confd;
 use serde_json::Value;
 
-use super::DirectoryArgs;
+use crate::installation::gateway::DirectoryArgs;
 
 const PORT: u16 = 1814;
 
