@@ -6,7 +6,6 @@
 //!
 //! Adding one: with a line in the table of opcodes, the build fails here until there is a unit.
 
-mod allocator;
 mod backup;
 mod cluster;
 #[cfg(test)]
@@ -51,11 +50,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub use self::backup::untrusted::harmless_private;
 pub use self::cluster::renew_crypto::may_replace_authority;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::check_addresses;
 pub use self::node::{check_readd, check_terms};
+pub use self::steps::exports::untrusted::harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
 /// What an opcode means.

@@ -15,9 +15,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::config::{Contents, of_instance};
 use super::export::{check_readable, outdated, snapshots};
 use crate::repository::{Task, find, locks_with_instance};
+use crate::steps::exports::config::{Contents, of_instance};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};

@@ -22,11 +22,12 @@ use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Keeper, compression, config, keepers, remove_from};
-use crate::instance::{check_finished, check_not_reverting};
+use super::{Keeper, keepers, remove_from};
 use crate::node::asked::{Asked, usable};
 use crate::os::{Helper, Scripts, has_scripts};
-use crate::steps::disk_damage::check_intact;
+use crate::steps::disk_damage::{check_intact, check_not_reverting};
+use crate::steps::exports::{compression, config};
+use crate::steps::growth::check_finished;
 use crate::steps::mirror::Replicas;
 use crate::steps::{disk_sizes, guest};
 use crate::{

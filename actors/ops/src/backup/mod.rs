@@ -1,7 +1,6 @@
 //! The opcodes of exports and backups, and what their `config.ini` means.
 
 mod catalog;
-pub(super) mod config;
 mod create;
 mod export;
 mod list;
@@ -11,7 +10,6 @@ mod remove;
 mod restore_disks;
 #[cfg(test)]
 mod tests;
-pub(super) mod untrusted;
 mod verify;
 
 use gantry_engine::state::ClusterState;
@@ -23,23 +21,6 @@ use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{Facts, Question};
 
 use super::node::asked::Asked;
-use super::wrong_input;
-use crate::steps::guest;
-
-/// The level of deflate that Ganeti's tool of this name uses.
-pub(super) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
-    let allowed = &guest::cluster(state)?.settings.compression_tools;
-    let problem = match tool.as_str() {
-        "none" => return Ok(0),
-        _ if !allowed.contains(tool) => {
-            format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
-        }
-        "gzip" | "gzip-fast" => return Ok(1),
-        "gzip-slow" => return Ok(6),
-        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
-    };
-    Err(wrong_input(format!("compress: {problem}")))
-}
 
 type Keeper = (NodeUuid, NodeName);
 

@@ -16,9 +16,9 @@ use gantry_model::rpc::calls::NodeExport;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
-use super::config::{Contents, of_instance};
 use super::export::check_readable;
 use crate::instance::check_serial;
+use crate::steps::exports::config::{Contents, of_instance};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_input, wrong_state};

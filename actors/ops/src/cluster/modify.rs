@@ -23,8 +23,8 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
 use super::master_ip;
-use crate::allocator::check_name;
 use crate::node::Promoted;
+use crate::steps::allocator::check_name;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
 /// What was decided.

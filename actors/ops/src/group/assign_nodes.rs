@@ -14,8 +14,8 @@ use gantry_model::opcodes::GroupAssignNodes;
 use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 
-use crate::instance::check_networks;
 use crate::steps::guest;
+use crate::steps::policy::check_networks;
 use crate::{LogicalUnit, node, one_stage, some_names, wrong_input, wrong_state};
 
 /// What was decided.

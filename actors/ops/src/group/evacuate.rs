@@ -9,7 +9,7 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
 use crate::steps::evacuation;
 use crate::steps::follow_ups::FollowUps;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage};

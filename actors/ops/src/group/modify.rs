@@ -12,8 +12,8 @@ use gantry_model::rpc::facts::Facts;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::instance::newly_violating;
 use crate::steps::guest;
+use crate::steps::policy::newly_violating;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input};
 
 /// What was decided.

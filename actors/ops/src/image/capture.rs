@@ -12,8 +12,8 @@ use gantry_model::rpc::calls::ImageAction;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::NewImage;
-use crate::instance::check_finished;
 use crate::steps::disk_damage::check_intact;
+use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};

@@ -9,11 +9,10 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
-use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
 use gantry_model::config::images::{Image, ImageChange, image_of};
 use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, NodeUuid};
 use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::names::ImageName;
@@ -23,42 +22,9 @@ use gantry_model::rpc::facts::Facts;
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::instance::OS_IMAGE;
-use super::{some_names, wrong_input};
+use super::wrong_input;
 use crate::steps::guest;
-
-pub(super) fn find<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fault> {
-    let found = cluster.images.iter().find(|it| it.name.as_str() == name);
-    found.ok_or_else(|| {
-        let known = some_names(cluster.images.iter().map(|it| it.name.as_str()));
-        let hint =
-            known.map_or("`gnt-image add` adds one".into(), |all| format!("there are {all}"));
-        Fault::new(FaultCode::UnknownEntity, format!("image {name:?} does not exist; {hint}"))
-    })
-}
-
-/// What cloud-init is told, if the instance has an image as its OS. That need not exist any more.
-///
-/// A plain `os-image` gets a seed only if a parameter asks for one: it may be the disk of a machine
-/// that is set up already, whose host keys cloud-init would replace.
-pub(super) fn cloud_init(
-    cluster: &Cluster,
-    instance: &Instance,
-) -> Result<Option<Box<CloudInit>>, Fault> {
-    let parameters = if image_of(&instance.os).is_some() {
-        cluster.settings.os.filled(&instance.os, &instance.osparams)
-    } else {
-        let mut own = instance.osparams.clone();
-        let is_plain_image = instance.os.is_empty() && own.contains_key(OS_IMAGE);
-        own.retain(|name, _| PARAMETERS.contains(&name.as_str()));
-        if !is_plain_image || own.is_empty() {
-            return Ok(None);
-        }
-        own
-    };
-    let read = CloudInit::from_parameters(&parameters).map_err(|it| wrong_input(it.to_string()))?;
-    Ok(read.map(Box::new))
-}
+use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
 
 /// A line for the job's log if a change gives an existing instance its first seed.
 pub(super) fn new_seed_warning(
@@ -91,12 +57,6 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
             Err(wrong_input(format!("hypervisor {kind} has no cloud-init; give -O cloud-init=no")))
         }
     }
-}
-
-pub(super) fn not_hidden(name: &str) -> Fault {
-    wrong_input(format!(
-        "OS parameter {name}: the parameters of an image cannot be private or secret"
-    ))
 }
 
 /// An image that is about to be made.

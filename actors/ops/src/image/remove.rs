@@ -15,6 +15,7 @@ use gantry_model::rpc::calls::{ImageAction, NodeImage};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use crate::node::asked::Asked;
+use crate::steps::imaging::find_image;
 use crate::{LogicalUnit, one_stage, some_names};
 
 impl LogicalUnit for ImageRemove {
@@ -32,7 +33,7 @@ impl LogicalUnit for ImageRemove {
     /// The configuration first, so that it never names an image without copies. Then all nodes,
     /// because one may have a part, or be fetching it; before them those that it fetches from.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
-        let image = super::find(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
+        let image = find_image(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
         let answers = |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();
         let (mut online, mut silent): (Vec<_>, Vec<_>) = state.nodes.values().partition(answers);
         online.sort_by_key(|node| !image.nodes.contains(&node.uuid));

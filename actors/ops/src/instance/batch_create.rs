@@ -12,10 +12,10 @@ use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc}
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use serde::{Deserialize, Serialize};
 
-use crate::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};
+use crate::steps::allocator::{Choice, Wanted, check_iallocator, node_queries, takers};
 use crate::steps::follow_ups::FollowUps;
-use crate::steps::guest;
-use crate::{LogicalUnit, allocator, one_stage, some_names, wrong_input};
+use crate::steps::{allocator, guest};
+use crate::{LogicalUnit, one_stage, some_names, wrong_input};
 
 /// Most instances of a batch. Higher makes log entries of several megabytes.
 const INSTANCES_MAX: usize = 1_000;

@@ -8,7 +8,7 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup, SubmittedJobs};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use crate::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::{evacuation, guest};
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};

@@ -8,7 +8,6 @@ mod mirrored;
 mod nics;
 mod placing;
 mod sizes;
-mod wipe;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,21 +37,20 @@ pub(crate) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(crate) use self::sizes::check_sizes;
-pub(crate) use self::wipe::{parts, wipe_disks, wipe_padding, wipe_parts};
 use self::words::beginning;
 use super::checks::communication;
 use super::checks::name::NameCheck;
 use super::checks::nics::{address_locks, keeping, network_locks};
-use super::checks::policy::check_policy;
-use crate::allocator::{check_iallocator, locks_of_chosen, takers};
 use crate::os::Scripts;
+use crate::steps::allocator::{check_iallocator, locks_of_chosen, takers};
 use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::imaging::Imaging;
 use crate::steps::mirror::Replicas;
-use crate::steps::{disk_sizes, guest, links};
+use crate::steps::policy::check_policy;
+use crate::steps::wipe::wipe_disks;
+use crate::steps::{allocator, disk_sizes, guest, links, parameters};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, given, image, need, one_stage,
-    os,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, image, need, one_stage, os,
 };
 
 /// Most disks of one instance.
@@ -368,7 +366,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
-    let network_port = network_port(state, &os::hvparams(op, &hvparams, cluster), facts)?;
+    let network_port = network_port(state, &parameters::hvparams(op, &hvparams, cluster), facts)?;
     let mut instance = Instance {
         nics,
         network_port,

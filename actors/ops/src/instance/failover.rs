@@ -10,7 +10,7 @@ use gantry_model::opcodes::InstanceFailover;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::units::Millis;
 
-use crate::allocator::check_iallocator;
+use crate::steps::allocator::check_iallocator;
 use crate::steps::relocation::{Failover, Ignored, Moves, Words};
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use self::cleanup::CleanUp;
 pub(crate) use self::live::{Migration, with_disks};
-use crate::allocator::check_iallocator;
+use crate::steps::allocator::check_iallocator;
 use crate::steps::relocation::{Failover, Ignored, Moves, Words};
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};

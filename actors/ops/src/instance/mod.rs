@@ -23,12 +23,7 @@ mod shutdown;
 mod snapshots;
 mod startup;
 
-pub(super) use checks::osparams::OS_IMAGE;
-pub(crate) use checks::policy::{check_networks, newly_violating};
-pub(crate) use snapshots::check_not_reverting;
-
 pub(super) use self::create::check_disk;
-pub(super) use crate::steps::growth::check_finished;
 
 /// Nobody has started or changed it since it had this serial.
 pub(super) fn check_serial(

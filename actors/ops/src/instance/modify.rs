@@ -28,11 +28,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::balloon::step as balloon_step;
 use super::checks::nics::{address_locks, keeping, network_locks};
 use super::checks::osparams::check_new_image;
-use super::checks::policy::check_change;
-use super::create::{create_disk, create_replica, wipe_disks, wipe_padding};
+use super::create::{create_disk, create_replica};
 use crate::steps::disk_sizes::{allocated, allocated_disk, reads_as_zeros};
 use crate::steps::live_copy::Copies;
 use crate::steps::mirror::{Replicas, discard};
+use crate::steps::policy::check_change;
+use crate::steps::wipe::{wipe_disks, wipe_padding};
 use crate::steps::{guest, links};
 use crate::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, last_stage, log_entry, node, os,

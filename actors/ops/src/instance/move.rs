@@ -20,15 +20,16 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
-use super::checks::policy::check_new_group;
-use super::create::{create_disk, parts, wipe_padding};
-use super::disks::activate::steps_on;
+use super::create::create_disk;
 use super::migrate::{Migration, with_disks};
+use crate::steps::activation::steps_on;
 use crate::steps::disk_sizes::reads_as_zeros;
 use crate::steps::growth::check_finished;
 use crate::steps::links::Space;
 use crate::steps::live_copy::Copies;
 use crate::steps::mirror::{check_usable, discard};
+use crate::steps::policy::check_new_group;
+use crate::steps::wipe::{parts, wipe_padding};
 use crate::steps::{disk_sizes, guest};
 use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, node, wrong_input,
@@ -81,7 +82,7 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
 fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
     match op.live && op.compress != "none" {
         true => Err(wrong_input("compress: a live move cannot be compressed")),
-        false => crate::backup::compression(&op.compress, state),
+        false => crate::steps::exports::compression(&op.compress, state),
     }
 }
 

@@ -22,11 +22,12 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::checks::osparams::{OS_IMAGE, OsParams, changed_private, check_new_image};
-use super::create::{wipe_disks, wipe_parts};
+use super::checks::osparams::{OsParams, changed_private, check_new_image};
 use crate::os::Scripts;
 use crate::steps::imaging::Imaging;
 use crate::steps::mirror::Replicas;
+use crate::steps::os_parameters::OS_IMAGE;
+use crate::steps::wipe::{wipe_disks, wipe_parts};
 use crate::steps::{disk_damage, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
 

@@ -74,18 +74,6 @@ pub(crate) fn check_none<'a>(
     })
 }
 
-/// After an interrupted revert, some disks may be older than the others.
-pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
-    let open = instance.snapshots.iter().find(|it| it.state == SnapshotState::Reverting);
-    open.map_or(Ok(()), |Snapshot { name, .. }| {
-        Err(wrong_state(format!(
-            "the disks of instance {0} are only partly reverted to snapshot {name}; run \
-             `gnt-instance revert-snapshot {0} {name}` again",
-            instance.name
-        )))
-    })
-}
-
 pub(crate) mod remove;
 pub(crate) mod revert;
 pub(crate) mod take;

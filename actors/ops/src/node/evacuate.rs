@@ -16,7 +16,7 @@ use gantry_model::opcodes::{
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::find;
-use crate::allocator::{Leaving, check_iallocator, node_queries};
+use crate::steps::allocator::{Leaving, check_iallocator, node_queries};
 use crate::steps::follow_ups::FollowUps;
 use crate::steps::mirror::check_usable;
 use crate::steps::{evacuation, guest};

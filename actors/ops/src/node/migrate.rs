@@ -10,7 +10,7 @@ use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
 use gantry_model::rpc::facts::Facts;
 
 use super::find;
-use crate::allocator::check_iallocator;
+use crate::steps::allocator::check_iallocator;
 use crate::steps::evacuation;
 use crate::steps::follow_ups::FollowUps;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};

@@ -9,26 +9,25 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
 use gantry_model::config::images::image_of;
-use gantry_model::config::metadata::Metadata;
 use gantry_model::config::os::{
     API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole,
 };
-use gantry_model::config::{Cluster, DiskTemplate, Instance, Node, Volume};
+use gantry_model::config::{DiskTemplate, Instance, Node, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Act, Step};
-use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, PARAMETER_DEFAULT};
-use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
+use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
+use gantry_model::params::SecretParams;
 use gantry_model::rpc::calls::InstanceRunOsScript;
 use gantry_model::rpc::facts::{Facts, Question};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::helper_guest::Helper;
-use super::instance::OS_IMAGE;
 use super::{need, wrong_input};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
+use crate::steps::os_parameters::{OS_IMAGE, private};
 
 /// Whether there are scripts to run: the OS is a definition, and the disks can hold it.
 pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
@@ -36,11 +35,6 @@ pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> b
         && image_of(os).is_none()
         && n_disks > 0
         && template.rules().kind != DiskKind::Record
-}
-
-/// The hypervisor parameters of a new instance that has these of its own.
-pub(super) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
-    own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {
@@ -77,26 +71,6 @@ pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Res
         }
     }
     Ok(())
-}
-
-/// Its own, over the cluster's. A public parameter of its own also replaces such a default.
-fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
-    let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
-    let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
-    defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
-}
-
-/// What the metadata service tells its guest, if that can reach it.
-pub(super) fn metadata(
-    state: &ClusterState,
-    instance: &Instance,
-) -> Result<Option<Box<Metadata>>, Fault> {
-    if !instance.nics.iter().any(|nic| nic.is_for_communication()) {
-        return Ok(None);
-    }
-    let (os, private) = (instance.os.clone(), private(state, instance));
-    let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
-    Ok(Some(Box::new(Metadata { os, public, private })))
 }
 
 /// The scripts of an instance's OS, ready to run on its primary node.

@@ -1,13 +1,12 @@
 //! Disks whose content must not be started, captured or backed up.
 
 use gantry_model::config::disks::DiskTrouble;
-use gantry_model::config::{DiskDamage, Instance};
+use gantry_model::config::{DiskDamage, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::jobs::steps::{Act, Step};
 
-use crate::instance::check_not_reverting;
 use crate::wrong_state;
 
 /// All disks have what a guest has left on them.
@@ -22,6 +21,18 @@ pub(crate) fn check_intact(instance: &Instance) -> Result<(), Fault> {
         }
     }
     check_not_reverting(instance)
+}
+
+/// After an interrupted revert, some disks may be older than the others.
+pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
+    let open = instance.snapshots.iter().find(|it| it.state == SnapshotState::Reverting);
+    open.map_or(Ok(()), |Snapshot { name, .. }| {
+        Err(wrong_state(format!(
+            "the disks of instance {0} are only partly reverted to snapshot {name}; run \
+             `gnt-instance revert-snapshot {0} {name}` again",
+            instance.name
+        )))
+    })
 }
 
 /// Records the damage, or its end. It is never rolled back.

@@ -18,8 +18,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::follow_ups::FollowUps;
 use super::guest;
-use crate::allocator::{Choice, Leaving, Wanted, takers};
-use crate::{allocator, some_names, wrong_input};
+use crate::steps::allocator;
+use crate::steps::allocator::{Choice, Leaving, Wanted, takers};
+use crate::{some_names, wrong_input};
 
 /// Waits until no instance is on its way to or from these nodes.
 pub(crate) fn node_locks(

@@ -7,7 +7,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::DiskFence;
 
-use crate::instance::disks::activate::steps_on;
+use crate::steps::activation::steps_on;
 
 const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks have ended; \
     on NFS that takes its lease, usually 90 s";

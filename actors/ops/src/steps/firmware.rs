@@ -86,7 +86,7 @@ pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };
-    let hvparams = crate::os::hvparams(op, &own, cluster);
+    let hvparams = super::parameters::hvparams(op, &own, cluster);
     for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
         let (size, name) = (FIRMWARE_DISK_SIZE, Some(kind.name().to_owned()));
         if op.disks.iter().any(|disk| disk.name == name) {

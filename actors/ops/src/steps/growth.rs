@@ -14,8 +14,8 @@ use gantry_model::rpc::calls::DiskGrow;
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use crate::instance::create::wipe_parts;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
+use crate::steps::wipe::wipe_parts;
 use crate::wrong_state;
 
 /// The unfinished growths of an instance.

@@ -3,9 +3,9 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::images::{Image, ImageChange, image_of, is_download};
-use gantry_model::config::{Instance, Node, Volume};
+use gantry_model::config::{Cluster, Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::errors::Fault;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ImageUuid, NodeUuid};
 use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::params::SecretParams;
@@ -13,9 +13,9 @@ use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
 use gantry_model::rpc::facts::{Facts, Question};
 use serde::{Deserialize, Serialize};
 
-use crate::instance::OS_IMAGE;
 use crate::steps::guest;
-use crate::{image, need, some_names, wrong_input, wrong_state};
+use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
+use crate::{need, some_names, wrong_input, wrong_state};
 
 /// Most nodes that are asked for a copy. Each that is down costs five seconds.
 const SOURCES_MAX: usize = 8;
@@ -46,8 +46,8 @@ impl Imaging {
                 Self::File(path.clone()),
             ),
             (Some(name), _) => {
-                secret.names().try_for_each(|name| Err(image::not_hidden(name)))?;
-                let image = image::find(guest::cluster(state)?, name)?;
+                secret.names().try_for_each(|name| Err(not_hidden(name)))?;
+                let image = find_image(guest::cluster(state)?, name)?;
                 (
                     name,
                     image.content.size,
@@ -117,7 +117,7 @@ fn fetch(
     let from = online.iter().take(SOURCES_MAX).map(|it| (it.uuid, it.address.clone())).collect();
     let action =
         ImageAction::Fetch { content: image.content.clone(), from, instance: instance.uuid };
-    let is_locked_out = image::cloud_init(guest::cluster(state)?, instance)?
+    let is_locked_out = cloud_init(guest::cluster(state)?, instance)?
         .is_some_and(|it| it.ssh_keys.is_empty() && it.user_data.is_empty());
     let lines = [
         is_locked_out.then(|| {
@@ -134,4 +134,14 @@ fn fetch(
         steps.push(Step::new(format!("record the copy of image {name}"), Act::change(copied)));
     }
     Ok(steps)
+}
+
+pub(crate) fn find_image<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fault> {
+    let found = cluster.images.iter().find(|it| it.name.as_str() == name);
+    found.ok_or_else(|| {
+        let known = some_names(cluster.images.iter().map(|it| it.name.as_str()));
+        let hint =
+            known.map_or("`gnt-image add` adds one".into(), |all| format!("there are {all}"));
+        Fault::new(FaultCode::UnknownEntity, format!("image {name:?} does not exist; {hint}"))
+    })
 }

@@ -1,10 +1,15 @@
 //! Checks and steps that several logical units share.
+//!
+//! Nothing here imports a logical unit.
 
+pub(crate) mod activation;
+pub(crate) mod allocator;
 pub(crate) mod cpu;
 pub(crate) mod disk_damage;
 pub(crate) mod disk_sizes;
 pub(crate) mod evacuation;
 pub(crate) mod exclusive;
+pub(crate) mod exports;
 pub(crate) mod fence;
 pub(crate) mod firmware;
 pub(crate) mod follow_ups;
@@ -14,7 +19,10 @@ pub(crate) mod imaging;
 pub(crate) mod links;
 pub(crate) mod live_copy;
 pub(crate) mod mirror;
+pub(crate) mod os_parameters;
 pub(crate) mod parameters;
+pub(crate) mod policy;
 pub(crate) mod relocation;
 pub(crate) mod replica_checks;
 pub(crate) mod target_node;
+pub(crate) mod wipe;

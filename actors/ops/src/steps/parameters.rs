@@ -8,14 +8,20 @@ use gantry_model::config::{
     Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, States, check_states,
 };
 use gantry_model::errors::Fault;
-use gantry_model::opcodes::PARAMETER_DEFAULT;
+use gantry_model::opcodes::{InstanceCreate, PARAMETER_DEFAULT};
 use gantry_model::params::{
-    CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides, ParamError,
+    CLUSTER_ONLY, HvOverrides, HvParams, HypervisorKind, InheritedError, InheritedOverrides,
+    ParamError,
 };
 
 use crate::{some_names, wrong_input};
 
 type Plain = BTreeMap<String, String>;
+
+/// The hypervisor parameters of a new instance that has these of its own.
+pub(crate) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
+    own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
+}
 
 /// The hypervisor can give the guest each disk in its mode.
 pub(crate) fn check_modes(instance: &Instance) -> Result<(), Fault> {

@@ -26,14 +26,12 @@ use serde::{Deserialize, Serialize};
 
 use super::growth::Unfinished;
 use super::{fence, target_node};
-use crate::allocator::locks_of_chosen;
-use crate::instance::checks::policy::check_new_group;
+use crate::steps::allocator::locks_of_chosen;
 use crate::steps::mirror::Replicas;
+use crate::steps::policy::check_new_group;
 use crate::steps::replica_checks::{Consent, check_usable_alone};
-use crate::steps::{guest, mirror};
-use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, first_stage, last_stage,
-};
+use crate::steps::{allocator, guest, mirror};
+use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage};
 
 /// What is done, in Ganeti's sentences.
 #[derive(Clone, Copy)]

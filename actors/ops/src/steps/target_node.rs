@@ -13,9 +13,8 @@ use gantry_model::names::NodeName;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::relocation::Moves;
-use crate::allocator;
-use crate::allocator::{Choice, Wanted, allocator, takers};
-use crate::steps::guest;
+use crate::steps::allocator::{Choice, Wanted, allocator, takers};
+use crate::steps::{allocator, guest};
 
 /// The instance for which a node is to be chosen. None if it is named, or known from where the
 /// disks are.

@@ -12,9 +12,9 @@ use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, T
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde_json::json;
 
-use crate::allocator::{Choice, Leaving, Wanted, check_iallocator, takers};
-use crate::steps::{evacuation, guest};
-use crate::{LogicalUnit, allocator, one_stage, wrong_input, wrong_state};
+use crate::steps::allocator::{Choice, Leaving, Wanted, check_iallocator, takers};
+use crate::steps::{allocator, evacuation, guest};
+use crate::{LogicalUnit, one_stage, wrong_input, wrong_state};
 
 /// Most new instances of one request, as in a batch.
 const COUNT_MAX: u32 = 200;

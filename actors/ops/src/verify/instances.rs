@@ -9,7 +9,7 @@ use gantry_model::messages::is_merge_tag;
 use gantry_model::verify::{Code, DiskDefect, Problem};
 
 use super::{Findings, Scope};
-use crate::instance::checks::policy::violations;
+use crate::steps::policy::violations;
 
 pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
     let Scope { state, cluster, evidence, group, .. } = scope;

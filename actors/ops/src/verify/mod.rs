@@ -27,8 +27,8 @@ use gantry_model::verify::{Code, Finding, Problem, VerdictPart};
 
 pub use self::config::config;
 pub use self::evidence::{Depth, Evidence, Examined, Work, checkups};
-use super::{allocator, one_stage};
-use crate::steps::guest;
+use super::one_stage;
+use crate::steps::{allocator, guest};
 
 /// Most findings of one code in one part. More would bury the others, and may not fit a message.
 const OF_CODE_MAX: usize = 100;

@@ -12,7 +12,7 @@ use gantry_placement::cluster::PrepareError;
 use super::config::expiry;
 use super::evidence::ExaminationFailure;
 use super::{Examined, Findings, Scope, reserved};
-use crate::allocator::risks::Risk;
+use crate::steps::allocator::risks::Risk;
 
 /// Ganeti's limit for the difference between a node's clock and the master's.
 const CLOCK_SKEW_MAX_S: u64 = 150;

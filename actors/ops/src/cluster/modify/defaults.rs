@@ -7,8 +7,8 @@ use gantry_model::config::{Cluster, NicParams};
 use gantry_model::errors::Fault;
 use gantry_model::opcodes::ClusterSetParams;
 
-use crate::instance::newly_violating;
 use crate::steps::parameters::check_templates;
+use crate::steps::policy::newly_violating;
 use crate::steps::{firmware, guest};
 use crate::{some_names, wrong_input};
 

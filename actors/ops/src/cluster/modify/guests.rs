@@ -13,8 +13,7 @@ use gantry_model::opcodes::{
     ClusterSetParams, NetworkAdd, NetworkConnect, NewJob, OpRequest, PARAMETER_DEFAULT,
 };
 
-use crate::image::not_hidden;
-use crate::instance::OS_IMAGE;
+use crate::steps::os_parameters::{OS_IMAGE, not_hidden};
 use crate::wrong_input;
 
 pub(super) fn private_defaults(

@@ -11,7 +11,7 @@ use gantry_model::errors::Fault;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::{HvOverrides, HypervisorKind, is_plain_path};
 
-use crate::instance::OS_IMAGE;
+use crate::steps::os_parameters::OS_IMAGE;
 use crate::steps::parameters::{change_diskparams, change_hvparam, change_ndparams, change_states};
 use crate::wrong_input;
 

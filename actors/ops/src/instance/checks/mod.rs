@@ -4,4 +4,3 @@ pub(crate) mod communication;
 pub(crate) mod name;
 pub(crate) mod nics;
 pub(crate) mod osparams;
-pub(crate) mod policy;

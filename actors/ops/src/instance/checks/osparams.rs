@@ -9,8 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, SecretParams};
 
-/// The OS parameter that names an image for disk 0.
-pub(crate) const OS_IMAGE: &str = "os-image";
+use crate::steps::os_parameters::OS_IMAGE;
 
 fn refuse(text: String) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongInput, text))

@@ -9,8 +9,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::disks;
 use super::import::is_import;
-use crate::instance::checks::osparams::{OS_IMAGE, OsParams, check_image};
+use crate::instance::checks::osparams::{OsParams, check_image};
 use crate::os::Scripts;
+use crate::steps::os_parameters::OS_IMAGE;
 use crate::{os, wrong_input};
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {

@@ -21,11 +21,11 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
-use crate::backup::{compression, config};
 use crate::instance::checks::nics::any_address;
 use crate::node::asked::{Asked, usable};
 use crate::repository::{Task, backup_id};
 use crate::steps::disk_sizes::reads_as_zeros;
+use crate::steps::exports::{compression, config};
 use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{HookEnv, need, repository, some_names, wrong_input};

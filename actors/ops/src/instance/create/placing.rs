@@ -18,9 +18,9 @@ use gantry_model::opcodes::InstanceCreate;
 use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
 use super::{content, disks};
-use crate::allocator::{Choice, Wanted, allocator, takers};
-use crate::steps::guest;
-use crate::{allocator, first_stage};
+use crate::first_stage;
+use crate::steps::allocator::{Choice, Wanted, allocator, takers};
+use crate::steps::{allocator, guest};
 
 /// The instance, then all nodes.
 pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {

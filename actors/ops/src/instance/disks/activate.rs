@@ -8,13 +8,14 @@ use gantry_model::config::replicas::Handover;
 use gantry_model::config::{Instance, ReplicaTrouble};
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::jobs::steps::{Act, Step, StepRecord};
+use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
 use gantry_model::rpc::calls::{DiskActivate, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts};
 use serde::{Deserialize, Serialize};
 
+use crate::steps::activation::steps_on;
 use crate::steps::mirror::Replicas;
 use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, replica_checks};
@@ -36,17 +37,6 @@ pub struct Plan {
     forced: Vec<u32>,
     /// What these disks lose.
     warnings: Vec<String>,
-}
-
-/// The steps that activate or deactivate all disks on one node.
-pub(crate) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
-    let verb = if active { "activate" } else { "deactivate" };
-    let part = if node == instance.primary { "" } else { "the replica of " };
-    let step = |disk: gantry_model::config::Volume| {
-        let name = format!("{verb} {part}disk {}", disk.index);
-        Step::new(name, Act::call(node, DiskActivate { disk, active }))
-    };
-    instance.volumes(node).into_iter().map(step).collect()
 }
 
 impl LogicalUnit for InstanceActivateDisks {

@@ -8,8 +8,8 @@ use gantry_model::jobs::steps::{Step, StepRecord};
 use gantry_model::opcodes::InstanceDeactivateDisks;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::activate::steps_on;
 use crate::LogicalUnit;
+use crate::steps::activation::steps_on;
 use crate::steps::guest;
 
 impl LogicalUnit for InstanceDeactivateDisks {

@@ -22,10 +22,11 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use crate::instance::checks::policy::check_change;
-use crate::instance::create::{DISK_SIZE_MAX, wipe_parts};
+use crate::instance::create::DISK_SIZE_MAX;
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 use crate::steps::mirror::Replicas;
+use crate::steps::policy::check_change;
+use crate::steps::wipe::wipe_parts;
 use crate::steps::{growth, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
 

@@ -18,17 +18,16 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, 
 use gantry_model::rpc::facts::{DiskRoom, FactQuery, Facts, Question};
 use serde::{Deserialize, Serialize};
 
-use crate::allocator::{Choice, Wanted, check_iallocator, takers};
-use crate::instance::create::{
-    check_disk, check_disk_size, create_disk, create_replica, wipe_disks,
-};
+use crate::instance::create::{check_disk, check_disk_size, create_disk, create_replica};
+use crate::steps::allocator::{Choice, Wanted, check_iallocator, takers};
 use crate::steps::disk_sizes::{allocated, reads_as_zeros};
 use crate::steps::links::Space;
 use crate::steps::mirror::{Replicas, check_usable, discard};
-use crate::steps::{firmware, guest, links};
+use crate::steps::wipe::wipe_disks;
+use crate::steps::{allocator, firmware, guest, links};
 use crate::{
-    Hook, HookEnv, HookStates, LogicalUnit, allocator, first_stage, last_stage, need, node,
-    wrong_input, wrong_state,
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, last_stage, need, node, wrong_input,
+    wrong_state,
 };
 
 /// What was decided.

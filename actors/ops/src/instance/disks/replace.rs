@@ -17,19 +17,19 @@ use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::allocator::{Choice, Wanted, check_iallocator, takers};
-use crate::instance::checks::policy::check_new_group;
 use crate::instance::create::create_replica;
+use crate::steps::allocator::{Choice, Wanted, check_iallocator, takers};
 use crate::steps::links::Space;
 use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::policy::check_new_group;
 use crate::steps::relocation::Script;
 use crate::steps::replica_checks::{
     check_expendable, check_no_old_copy, is_split, old_copy_queries,
 };
-use crate::steps::{guest, links};
+use crate::steps::{allocator, guest, links};
 use crate::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, allocator, first_stage, last_stage, need,
-    node, wrong_input, wrong_state,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage, need, node,
+    wrong_input, wrong_state,
 };
 
 /// What was decided.

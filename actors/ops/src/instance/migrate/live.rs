@@ -23,10 +23,10 @@ use serde::{Deserialize, Serialize};
 
 use super::super::modify::balloon_step;
 use super::post_copy::{Split, reports};
-use crate::instance::checks::policy::check_new_group;
 use crate::need;
 use crate::steps::live_copy::report_after;
 use crate::steps::mirror::Replicas;
+use crate::steps::policy::check_new_group;
 use crate::steps::relocation::{Script, give, left_over, stop_old};
 use crate::steps::{guest, mirror};
 

@@ -15,13 +15,14 @@ use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::Plan;
-use crate::instance::create::{check_disk, check_enabled, create_replica, wipe_parts};
-use crate::instance::disks::activate::steps_on;
+use crate::instance::create::{check_disk, check_enabled, create_replica};
 use crate::instance::disks::replace::KEEPS_REPLICAS;
+use crate::steps::activation::steps_on;
 use crate::steps::disk_sizes::size_of_copy;
 use crate::steps::growth::check_finished;
 use crate::steps::links::Space;
 use crate::steps::mirror::{Replicas, check_usable, discard};
+use crate::steps::wipe::wipe_parts;
 use crate::steps::{disk_sizes, guest, links, replica_checks};
 use crate::{node, wrong_input};
 

@@ -8,7 +8,7 @@ use gantry_model::opcodes::InstanceSetParams;
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::Plan;
-use crate::instance::checks::policy::check_new_group;
+use crate::steps::policy::check_new_group;
 use crate::steps::{fence, guest, mirror};
 use crate::{need, node, wrong_input, wrong_state};
 

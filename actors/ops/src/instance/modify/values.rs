@@ -44,7 +44,7 @@ pub(super) fn change(
     let [old, new] = [&plan.old, &plan.new].map(|it| cluster.hvparams_of(it));
     plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
     if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
-        crate::image::find(cluster, name)?;
+        crate::steps::imaging::find_image(cluster, name)?;
     }
     crate::image::check_parameters(cluster, &plan.new)?;
     plan.lines.extend(crate::image::new_seed_warning(cluster, &plan.old, &plan.new));

@@ -9,8 +9,9 @@ use gantry_model::opcodes::InstanceRemoveSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::Facts;
 
-use super::{Subject, check_not_reverting};
+use super::Subject;
 use crate::LogicalUnit;
+use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::guest;
 
 impl LogicalUnit for InstanceRemoveSnapshot {

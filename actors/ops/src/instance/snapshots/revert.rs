@@ -10,7 +10,8 @@ use gantry_model::opcodes::InstanceRevertSnapshot;
 use gantry_model::rpc::calls::SnapshotAction;
 use gantry_model::rpc::facts::{FactQuery, Facts};
 
-use super::{Subject, check_not_reverting};
+use super::Subject;
+use crate::steps::disk_damage::check_not_reverting;
 use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, log_entry, wrong_state};

@@ -1,5 +1,6 @@
-//! Wiping the disks of a new instance (D59, P53): in parts, each a step of its own, so that a crash
-//! costs one part and a job that is asked where it is can say so.
+//! Wipes disks (D59, P53).
+//!
+//! Each part of a disk is a step, so that a crash costs one part and the job can show its progress.
 
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::ids::NodeUuid;

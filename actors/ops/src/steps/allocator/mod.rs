@@ -12,7 +12,7 @@ mod answer;
 mod description;
 mod many;
 mod request;
-pub(super) mod risks;
+pub(crate) mod risks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
 use gantry_placement::request::{Answer, Answered, NewInstance, Request, run};
 
 use self::description::{describe, new_instance};
-use super::last_stage;
+use crate::last_stage;
 use crate::steps::guest;
 
 /// The allocator that is built in, and the default of a cluster that has set none.
@@ -51,12 +51,12 @@ const ON: &str = "True";
 const OFF: &str = "False";
 
 /// Whether it may be given instances.
-pub(super) fn takes_instances(node: &Node) -> bool {
+pub(crate) fn takes_instances(node: &Node) -> bool {
     !node.offline && !node.is_closed() && node.vm_capable
 }
 
 /// Those that may be given instances, by their names.
-pub(super) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
+pub(crate) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
     let mut nodes: Vec<&Arc<Node>> =
         state.nodes.values().filter(|node| takes_instances(node)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -64,7 +64,7 @@ pub(super) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
 }
 
 /// Those that are in the group of a new instance, and connected to its networks.
-pub(super) fn eligible<'a>(
+pub(crate) fn eligible<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
 ) -> Result<Vec<&'a Arc<Node>>, Fault> {
@@ -79,7 +79,7 @@ pub(super) fn eligible<'a>(
 }
 
 /// Asks all nodes what an allocator has to know of them.
-pub(super) fn node_queries(
+pub(crate) fn node_queries(
     named: Option<&String>,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -88,7 +88,7 @@ pub(super) fn node_queries(
 }
 
 /// What a program is told of nodes that get no new instances, and have some.
-pub(super) fn also_told(
+pub(crate) fn also_told(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
@@ -100,12 +100,12 @@ pub(super) fn also_told(
 
 /// All nodes: which of them is chosen is known later. They are only added and removed under the big
 /// lock, so after a first stage it is certain which there are.
-pub(super) fn all_nodes(state: &ClusterState) -> LockStage {
+pub(crate) fn all_nodes(state: &ClusterState) -> LockStage {
     last_stage(guest::node_locks(state.nodes.keys().copied()))
 }
 
 /// What remains once nodes are chosen for an instance: the others are free.
-pub(super) fn locks_of_chosen(
+pub(crate) fn locks_of_chosen(
     instance: &InstanceName,
     nodes: impl Iterator<Item = NodeUuid>,
 ) -> Vec<(LockName, LockMode)> {
@@ -118,7 +118,7 @@ pub(super) fn locks_of_chosen(
 const DEFAULT: &str = ".";
 
 /// Refuses an allocator beside nodes that are named, and a name that no program can have.
-pub(super) fn check_iallocator(
+pub(crate) fn check_iallocator(
     name: Option<&String>,
     named_nodes: &[&Option<NodeName>],
 ) -> Result<(), Fault> {
@@ -130,7 +130,7 @@ pub(super) fn check_iallocator(
 }
 
 /// Refuses a name that no program can have.
-pub(super) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault> {
+pub(crate) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault> {
     match name.filter(|name| !is_program_name(name)) {
         Some(name) => {
             let text = format!("{field} {name:?} must be a program name without a path");
@@ -141,7 +141,7 @@ pub(super) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault
 }
 
 /// The allocator that an opcode names, or the cluster's.
-pub(super) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
+pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
     let named = named.filter(|name| *name != DEFAULT);
     match named.unwrap_or(&cluster.settings.default_iallocator).as_str() {
         "" => BUILT_IN,
@@ -151,7 +151,7 @@ pub(super) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> 
 
 /// What a program is asked, if one is to choose: only then is it found out what there is to choose
 /// from. Where something is wrong with that it is asked nothing, and whoever decides says why.
-pub(super) fn question<'a>(
+pub(crate) fn question<'a>(
     named: Option<&String>,
     state: &ClusterState,
     choice: impl FnOnce() -> Result<Choice<'a>, Fault>,
@@ -163,7 +163,7 @@ pub(super) fn question<'a>(
 }
 
 /// What nodes are wanted for.
-pub(super) enum Wanted<'a> {
+pub(crate) enum Wanted<'a> {
     /// A new instance.
     New(&'a InstanceCreate),
     /// An instance that is to leave a node: its secondary one if it has one, or else its primary.
@@ -175,14 +175,14 @@ pub(super) enum Wanted<'a> {
 }
 
 /// Instances that are evacuated together.
-pub(super) struct Leaving<'a> {
-    pub(super) instances: Vec<&'a Instance>,
+pub(crate) struct Leaving<'a> {
+    pub(crate) instances: Vec<&'a Instance>,
     /// Which of their nodes they leave, if they stay in their group.
-    pub(super) mode: EvacuationMode,
+    pub(crate) mode: EvacuationMode,
     /// Where they may go; `None` is other nodes of their own group.
-    pub(super) groups: Option<Vec<GroupUuid>>,
+    pub(crate) groups: Option<Vec<GroupUuid>>,
     /// Whether the ratios of the policy may be exceeded.
-    pub(super) ignore_ratios: bool,
+    pub(crate) ignore_ratios: bool,
 }
 
 fn n_nodes(op: &InstanceCreate) -> usize {
@@ -190,15 +190,15 @@ fn n_nodes(op: &InstanceCreate) -> usize {
 }
 
 /// A choice that is to be made.
-pub(super) struct Choice<'a> {
-    pub(super) allocator: &'a str,
-    pub(super) state: &'a ClusterState,
-    pub(super) cluster: &'a Cluster,
+pub(crate) struct Choice<'a> {
+    pub(crate) allocator: &'a str,
+    pub(crate) state: &'a ClusterState,
+    pub(crate) cluster: &'a Cluster,
     /// With the resources of all nodes that take instances.
-    pub(super) facts: &'a Facts,
-    pub(super) wanted: Wanted<'a>,
+    pub(crate) facts: &'a Facts,
+    pub(crate) wanted: Wanted<'a>,
     /// Names of the nodes that are fit for it; at least one.
-    pub(super) fit: Vec<String>,
+    pub(crate) fit: Vec<String>,
 }
 
 impl Choice<'_> {
@@ -246,12 +246,12 @@ impl Choice<'_> {
     }
 
     /// The document that a program is given.
-    pub(super) fn input(&self) -> String {
+    pub(crate) fn input(&self) -> String {
         request::document(self).to_string()
     }
 
     /// The allocator's answer as it is, whatever it says.
-    pub(super) fn output(&self) -> Result<String, Fault> {
+    pub(crate) fn output(&self) -> Result<String, Fault> {
         match self.allocator {
             BUILT_IN => Ok(serde_json::json!(self.run_here()?).to_string()),
             _ => self.answer().map(str::to_owned),
@@ -269,7 +269,7 @@ impl Choice<'_> {
     }
 
     /// The nodes, the primary one first.
-    pub(super) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
+    pub(crate) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
         let n_wanted = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
         let chosen = match self.allocator {
             BUILT_IN => self.choose_here()?,
@@ -290,7 +290,7 @@ impl Choice<'_> {
     }
 
     /// What was chosen, in Ganeti's words, with the prefix that its lines of this kind have.
-    pub(super) fn says(&self, instance: &InstanceName, chosen: &[NodeName]) -> String {
+    pub(crate) fn says(&self, instance: &InstanceName, chosen: &[NodeName]) -> String {
         let nodes: Vec<&str> = chosen.iter().map(NodeName::as_str).collect();
         format!(
             " - INFO: Selected nodes for instance {instance} via iallocator {}: {}",

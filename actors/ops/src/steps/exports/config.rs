@@ -34,12 +34,12 @@ fn or_none(value: Option<impl ToString>) -> String {
 
 /// As the fields of these names in `OP_BACKUP_EXPORT` say.
 #[derive(Clone, Copy)]
-pub(super) struct Contents {
-    pub(super) raw: bool,
-    pub(super) include_private: bool,
+pub(crate) struct Contents {
+    pub(crate) raw: bool,
+    pub(crate) include_private: bool,
 }
 
-pub(super) fn of_instance(
+pub(crate) fn of_instance(
     contents: Contents,
     state: &ClusterState,
     instance: &Instance,

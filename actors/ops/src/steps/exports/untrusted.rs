@@ -12,7 +12,7 @@ use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{CLUSTER_ONLY, DiskType, HvOverrides, HypervisorKind};
 
 use super::config::read;
-use crate::instance::OS_IMAGE;
+use crate::steps::os_parameters::OS_IMAGE;
 use crate::wrong_input;
 
 /// They only reach the guest if their value is one word. A new parameter is untrusted until it is

@@ -1,0 +1,25 @@
+//! What exports and imports share: the `config.ini`, its checks, and compression.
+
+pub(crate) mod config;
+pub(crate) mod untrusted;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+
+use crate::steps::guest;
+use crate::wrong_input;
+
+/// The level of deflate that Ganeti's tool of this name uses.
+pub(crate) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
+    let allowed = &guest::cluster(state)?.settings.compression_tools;
+    let problem = match tool.as_str() {
+        "none" => return Ok(0),
+        _ if !allowed.contains(tool) => {
+            format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
+        }
+        "gzip" | "gzip-fast" => return Ok(1),
+        "gzip-slow" => return Ok(6),
+        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
+    };
+    Err(wrong_input(format!("compress: {problem}")))
+}

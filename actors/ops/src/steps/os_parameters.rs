@@ -1,0 +1,65 @@
+//! What a guest gets from the parameters of its OS: the seed for cloud-init, and its metadata.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
+use gantry_model::config::images::image_of;
+use gantry_model::config::metadata::Metadata;
+use gantry_model::config::os::whole;
+use gantry_model::config::{Cluster, Instance};
+use gantry_model::errors::Fault;
+use gantry_model::params::PrivateParams;
+
+use crate::steps::guest;
+use crate::wrong_input;
+
+/// The OS parameter that names an image for disk 0.
+pub(crate) const OS_IMAGE: &str = "os-image";
+
+/// What cloud-init is told, if the instance has an image as its OS. That need not exist any more.
+///
+/// A plain `os-image` gets a seed only if a parameter asks for one: it may be the disk of a machine
+/// that is set up already, whose host keys cloud-init would replace.
+pub(crate) fn cloud_init(
+    cluster: &Cluster,
+    instance: &Instance,
+) -> Result<Option<Box<CloudInit>>, Fault> {
+    let parameters = if image_of(&instance.os).is_some() {
+        cluster.settings.os.filled(&instance.os, &instance.osparams)
+    } else {
+        let mut own = instance.osparams.clone();
+        let is_plain_image = instance.os.is_empty() && own.contains_key(OS_IMAGE);
+        own.retain(|name, _| PARAMETERS.contains(&name.as_str()));
+        if !is_plain_image || own.is_empty() {
+            return Ok(None);
+        }
+        own
+    };
+    let read = CloudInit::from_parameters(&parameters).map_err(|it| wrong_input(it.to_string()))?;
+    Ok(read.map(Box::new))
+}
+
+pub(crate) fn not_hidden(name: &str) -> Fault {
+    wrong_input(format!(
+        "OS parameter {name}: the parameters of an image cannot be private or secret"
+    ))
+}
+
+/// Its own, over the cluster's. A public parameter of its own also replaces such a default.
+pub(crate) fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
+    let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
+    let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
+    defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
+}
+
+/// What the metadata service tells its guest, if that can reach it.
+pub(crate) fn metadata(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Option<Box<Metadata>>, Fault> {
+    if !instance.nics.iter().any(|nic| nic.is_for_communication()) {
+        return Ok(None);
+    }
+    let (os, private) = (instance.os.clone(), private(state, instance));
+    let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
+    Ok(Some(Box::new(Metadata { os, public, private })))
+}
