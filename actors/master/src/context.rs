@@ -14,12 +14,12 @@ use gantry_model::names::SecretName;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, System};
 use gantry_store::{ProposeError, Snapshot, Store};
-use gantry_wire::Role;
+use gantry_wire::{NodeId, Role};
 use uuid::Uuid;
 
 use crate::down_nodes::Absences;
 use crate::keys::data_key::DataKeys;
-use crate::locks::waits::LockWaits;
+use crate::lock_waits::LockWaits;
 use crate::reconcilers::master_ip::Address;
 use crate::requests::Requests;
 
@@ -146,6 +146,11 @@ impl MasterContext {
     /// Time for entries and log lines.
     pub(crate) fn now(&self) -> Timestamp {
         now(&self.system)
+    }
+
+    /// Whether this node has a connection to that one now.
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
+        self.system.link().is_some_and(|link| link.peers().iter().any(|peer| peer.node == node))
     }
 
     /// The state as of now.

@@ -39,7 +39,7 @@ use tracing::field::{DisplayValue, display};
 
 use self::master_handle::Side;
 use self::nodes::{call_node, gather_more, is_off};
-pub(crate) use self::nodes::{connected, gather_also, gather_facts};
+pub(crate) use self::nodes::{gather_also, gather_facts};
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
 use crate::job::expected::check_expected;

@@ -9,6 +9,7 @@ mod context;
 mod down_nodes;
 pub mod job;
 mod keys;
+mod lock_waits;
 mod locks;
 mod reconcilers;
 mod requests;
@@ -16,5 +17,5 @@ mod term;
 pub mod witness;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};
-pub use locks::waits::{LockWaits, LockWaitsSeen};
+pub use lock_waits::{LockWaits, LockWaitsSeen};
 pub use term::{Master, StartError};

@@ -1,7 +1,7 @@
 //! What jobs and commands want of the holders of the log for the moment, and waiting for it.
 //!
-//! Shared by them and by the duty for the holders ([`crate::reconcilers::membership`]), which alone does
-//! it. Lasts as long as the reign: the next leader is asked again.
+//! Shared by them and by the duty for the holders ([`crate::reconcilers::membership`]), which
+//! alone does it. Lasts as long as the reign: the next leader is asked again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::job::connected;
 use crate::reconcilers::membership::{holds, membership};
 
 /// How often it is looked whether a wish has come true. A look reads a few words in memory; higher
@@ -107,7 +106,7 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
 /// Whether a holder of the log votes, or no further voter is to be expected.
 fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
     let (state, members) = (context.state(), membership(&context.store.committed_members()));
-    let reachable = members.learners.iter().filter(|node| connected(context, (**node).into()));
+    let reachable = members.learners.iter().filter(|node| context.is_connected((**node).into()));
     let able = members.voters.iter().chain(reachable);
     let (witnesses, candidates): (Vec<&NodeUuid>, Vec<&NodeUuid>) =
         able.partition(|node| state.is_witness(node));
@@ -126,7 +125,7 @@ pub(crate) async fn await_holder(
 }
 
 fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
-    !connected(context, node.into()) && context.absences.is_down(node.into())
+    !context.is_connected(node.into()) && context.absences.is_down(node.into())
 }
 
 /// A node restarts its actors for a new role. Until it has reported again, jobs that need it would

@@ -187,7 +187,7 @@ async fn goes_down(context: &MasterContext, node: NodeUuid) {
 
 /// Whether another node has no connection to this one.
 pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
-    node != context.config.node && !connected(context, node.into())
+    node != context.config.node && !context.is_connected(node.into())
 }
 
 /// How long the slowest of the answers may take, if it is of a kind that takes long.
@@ -388,7 +388,7 @@ fn is_gone(context: &MasterContext, node: NodeUuid) -> bool {
 /// Waits until a node answers, at most [`NODE_ANSWER`].
 async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let id: NodeId = node.into();
-    if id == context.system.node() || connected(context, id) {
+    if id == context.system.node() || context.is_connected(id) {
         return Ok(());
     }
     let patience = if is_gone(context, node) { GONE_ANSWER } else { NODE_ANSWER };
@@ -400,10 +400,6 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
         Ok(_) => Ok(()),
         Err(error) => Err(Fault::from_ask(&error)),
     }
-}
-
-pub(crate) fn connected(context: &MasterContext, node: NodeId) -> bool {
-    context.system.link().is_some_and(|link| link.peers().iter().any(|peer| peer.node == node))
 }
 
 /// One fact for each query.

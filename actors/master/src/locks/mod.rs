@@ -4,8 +4,6 @@
 //! what is held with effect is in the log, and a new leader restores it from there before it grants
 //! anything. When it fails, it is restored the same way, and jobs that waited ask again.
 
-pub(crate) mod waits;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
-use crate::locks::waits::LockWaits;
+use crate::lock_waits::LockWaits;
 
 /// The interval of the search for convoys, and for ended jobs whose release met a full mailbox.
 /// Each search visits all jobs that wait; a convoy lasts for up to two intervals.

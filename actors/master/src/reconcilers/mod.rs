@@ -3,7 +3,7 @@
 //! Work that needs the reports of nodes or the job queue is not here: the cluster actor owns these,
 //! so such work is a timer of that actor.
 
-mod archive;
+pub(crate) mod archive;
 mod fencing;
 pub(crate) mod master_ip;
 pub(crate) mod membership;
