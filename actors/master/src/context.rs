@@ -150,7 +150,7 @@ impl MasterContext {
 
     /// Whether this node has a connection to that one now.
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
-        self.system.link().is_some_and(|link| link.peers().iter().any(|peer| peer.node == node))
+        self.system.link().is_some_and(|link| link.is_connected(node))
     }
 
     /// The state as of now.

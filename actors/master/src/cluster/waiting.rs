@@ -194,8 +194,7 @@ impl ClusterActor {
         let Act::Call { node, .. } = &step.step.act else { return None };
         let id = NodeId::from(*node);
         let link = self.context.system.link()?;
-        let is_connected = link.peers().iter().any(|peer| peer.node == id);
-        if is_connected || *node == self.context.config.node {
+        if link.is_connected(id) || *node == self.context.config.node {
             return None;
         }
         let name = self.context.state().name_of_node(*node);
