@@ -124,6 +124,27 @@ backend_parameters! {
     vcpus: u32 = Number(1), ANY_NUMBER;
 }
 
+/// `minmem` exceeds `maxmem`. Both amounts are in MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("beparams: minmem {minmem} MiB is more than maxmem {maxmem} MiB")]
+pub struct MemoryRangeError {
+    pub minmem: u32,
+    pub maxmem: u32,
+}
+
+impl BackendParams {
+    /// Checks the range of the guest's memory.
+    ///
+    /// # Errors
+    /// If `minmem` exceeds `maxmem`.
+    pub fn check_memory_range(&self) -> Result<(), MemoryRangeError> {
+        if self.minmem > self.maxmem {
+            return Err(MemoryRangeError { minmem: self.minmem, maxmem: self.maxmem });
+        }
+        Ok(())
+    }
+}
+
 impl BackendOverrides {
     /// The names of all parameters.
     pub fn names() -> impl Iterator<Item = &'static str> {

@@ -22,7 +22,7 @@ mod set;
 mod value;
 mod xen;
 
-pub use backend::{BackendOverrides, BackendParams};
+pub use backend::{BackendOverrides, BackendParams, MemoryRangeError};
 pub use choices::{
     BlockdevPrefix, BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType,
     Firmware, GraphicsCard, KvmFlag, MigrationMode, NicType, RebootBehavior, ScsiController,

@@ -17,7 +17,7 @@ use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::params::{HvParams, ParamError, SecurityModel};
+use gantry_model::params::{HvParams, MemoryRangeError, ParamError, SecurityModel};
 use gantry_model::rpc::calls::{InstanceStart, InstanceStop};
 use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::rpc::report::{GuestReport, GuestState};
@@ -416,14 +416,13 @@ pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
     hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
     firmware::check(instance, &hvparams).and_then(|()| super::parameters::check_modes(instance))?;
-    if beparams.minmem <= beparams.maxmem {
-        return Ok(());
-    }
-    let text = format!(
-        "beparams: minmem of {} MiB exceeds maxmem of {} MiB; -B memory=SIZE sets both",
-        beparams.minmem, beparams.maxmem
-    );
-    Err(Fault::new(FaultCode::WrongInput, text))
+    beparams.check_memory_range().map_err(|MemoryRangeError { minmem, maxmem }| {
+        let text = format!(
+            "beparams: minmem of {minmem} MiB exceeds maxmem of {maxmem} MiB; -B memory=SIZE sets \
+             both"
+        );
+        Fault::new(FaultCode::WrongInput, text)
+    })
 }
 
 /// Not marked offline.

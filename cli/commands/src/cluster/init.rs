@@ -199,18 +199,13 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
     let defaults = BackendParams::default();
     let Some(KeyValuesArgument(pairs)) = given else { return Ok(defaults) };
     let params = backend_overrides(pairs)?.over(&defaults);
-    match params.nothing() {
-        Some(name) => {
-            let text = format!("backend parameter {name} must not be 0");
-            Err(CommandError::argument(text))
-        }
-        None if params.minmem > params.maxmem => {
-            let BackendParams { minmem, maxmem, .. } = params;
-            let text = format!("beparams: minmem {minmem} MiB is more than maxmem {maxmem} MiB");
-            Err(CommandError::argument(text).hint("-B memory=SIZE sets both"))
-        }
-        None => Ok(params),
+    if let Some(name) = params.nothing() {
+        return Err(CommandError::argument(format!("backend parameter {name} must not be 0")));
     }
+    params.check_memory_range().map_err(|error| {
+        CommandError::argument(error.to_string()).hint("-B memory=SIZE sets both")
+    })?;
+    Ok(params)
 }
 
 #[cfg(test)]

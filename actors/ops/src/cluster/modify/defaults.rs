@@ -37,14 +37,10 @@ pub(super) fn change(
     }
     if let Some(change) = &op.beparams {
         new.beparams = change.over(&old.beparams);
-        let (minmem, maxmem) = (new.beparams.minmem, new.beparams.maxmem);
         if let Some(name) = new.beparams.nothing() {
             return Err(wrong_input(format!("backend parameter {name} must not be 0")));
         }
-        if minmem > maxmem {
-            let text = format!("beparams: minmem {minmem} MiB is more than maxmem {maxmem} MiB");
-            return Err(wrong_input(text));
-        }
+        new.beparams.check_memory_range().map_err(wrong_input)?;
     }
     if let Some(change) = &op.nicparams {
         new.nicparams = change.over(&old.nicparams);
