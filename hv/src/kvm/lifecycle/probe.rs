@@ -159,8 +159,11 @@ async fn boot_under_kvm(
         .arg(format!("file={},format=raw,if=virtio,cache=unsafe", option(&disk)))
         .arg("-serial")
         .arg(&output);
-    let process = runner.spawn_daemon(command, &log).await.map_err(unavailable)?;
-    let process = Trial(process);
+    // QEMU may exit before it has been identified.
+    let spawned = runner.spawn_daemon(command, &log).await;
+    let process = Trial(
+        spawned.map_err(|error| hidden_features(&log).unwrap_or_else(|| unavailable(error)))?,
+    );
     let says_up = async {
         loop {
             let said = std::fs::read(&serial).unwrap_or_default();
@@ -168,7 +171,9 @@ async fn boot_under_kvm(
                 return Ok(());
             }
             if !process.0.is_alive().map_err(unavailable)? {
-                return Err(exit_reason(&std::fs::read(&log).unwrap_or_default()));
+                let stderr = std::fs::read(&log).unwrap_or_default();
+                let ended = || unavailable(format!("qemu ended: {}", gantry_host::tail(&stderr)));
+                return Err(hidden_features(&log).unwrap_or_else(ended));
             }
             tokio::time::sleep(PROBE_POLL).await;
         }
@@ -176,14 +181,12 @@ async fn boot_under_kvm(
     tokio::time::timeout(PROBE_TIME_MAX, says_up).await.unwrap_or(Err(TrialError::TooSlow))
 }
 
-fn exit_reason(stderr: &[u8]) -> TrialError {
-    let text = String::from_utf8_lossy(stderr);
-    let missing = missing_features(&text);
-    if missing.is_empty() {
-        unavailable(format!("qemu ended: {}", gantry_host::tail(stderr)))
-    } else {
-        unavailable(format!("it hides {} of this processor from guests", missing.join(", ")))
-    }
+/// The error for a QEMU whose log says that KVM lacks CPU features.
+fn hidden_features(log: &Path) -> Option<TrialError> {
+    let stderr = std::fs::read_to_string(log).ok()?;
+    let missing = missing_features(&stderr).join(", ");
+    (!missing.is_empty())
+        .then(|| unavailable(format!("it hides {missing} of this processor from guests")))
 }
 
 /// Ends the trial guest of a daemon that died during its trial: nobody else ever would.
