@@ -45,15 +45,19 @@ fn first(rig: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
     let disk = rig.add("web", "-t file -s 1G")?.context("no disk")?;
     let mut tar = command(Path::new("/bin/tar"));
     tar.args(["-c", "--sort=name", "-C", "/", "usr"]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let (mut tar, mut file) = (tar.spawn()?, File::options().write(true).open(&disk)?);
+    let mut tar = tar.spawn()?;
+    let mut file = File::options().write(true).open(&disk)?;
     let mut content = tar.stdout.take().context("no pipe")?.take(FIRST_MIB << 20);
     ensure!(std::io::copy(&mut content, &mut file)? == FIRST_MIB << 20, "/usr is too small");
     drop(content);
     tar.wait().and(file.sync_all())?;
-    let (mut ours, mut restic, mut borg) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut restic = Vec::new();
+    let mut borg = Vec::new();
     for _ in 0..n_passes {
         let place = tempfile::tempdir_in(rig.0.dir())?;
-        let (dir, disk) = (place.path(), disk.display());
+        let dir = place.path();
+        let disk = disk.display();
         add_repository(rig, dir)?;
         peer(dir, "restic", "-r restic init")?;
         peer(dir, "borg", "init -e repokey borg")?;
@@ -70,7 +74,8 @@ fn first(rig: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
 
 async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
     let disk = rig.add("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
-    let (mut file, mut piece) = (File::options().write(true).open(disk)?, vec![0; 1 << 20]);
+    let mut file = File::options().write(true).open(disk)?;
+    let mut piece = vec![0; 1 << 20];
     let mut dice = fastrand::Rng::with_seed(1);
     for number in 0..mib {
         dice.fill(&mut piece);
@@ -80,8 +85,8 @@ async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
         file.write_all(&piece)?;
     }
     let path = rig.0.dir().join("monitor");
-    let (listener, extra) =
-        (UnixListener::bind(&path)?, format!("kvm_extra=-qmp unix:{}", path.display()));
+    let listener = UnixListener::bind(&path)?;
+    let extra = format!("kvm_extra=-qmp unix:{}", path.display());
     rig.0.gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
     rig.run("instance startup web")?;
     let mut monitor = Monitor::accept(&listener).await?;

@@ -13,7 +13,8 @@ const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let (small, large) = (Rig::start().await?, Rig::start().await?);
+        let small = Rig::start().await?;
+        let large = Rig::start().await?;
         let n = options.repeats(INSTANCES);
         small.add_instances(0, 1).await?;
         large.add_instances(0, n).await?;
@@ -41,7 +42,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 
 /// Change, its CPU, no-op.
 async fn pass(rig: &Rig) -> anyhow::Result<[f64; 3]> {
-    let (mut changes, mut no_ops) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut no_ops = Vec::new();
     let before = rig.daemon_cpu_us()?;
     for _ in 0..GROUP {
         changes.push(rig.one_job_ms(stop(0)?).await?);

@@ -51,7 +51,8 @@ pub(crate) struct Rig {
 impl Rig {
     /// Makes a cluster and starts its daemon.
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let (binary, dir) = (gantry()?, place()?);
+        let binary = gantry()?;
+        let dir = place()?;
         let state = dir.path().join("state");
         let address = free_address()?;
         let made = command(&binary)
@@ -107,7 +108,8 @@ impl Rig {
 
     /// Runs a command of the binary to its end and says what the process cost.
     pub(crate) fn cost_of(&self, words: &[&str]) -> anyhow::Result<Cost> {
-        let (start, before) = (Instant::now(), children_cpu_us()?);
+        let start = Instant::now();
+        let before = children_cpu_us()?;
         let mut command = command(&self.binary);
         command.args(words).stdin(Stdio::null());
         if words != ["--version"] {

@@ -50,7 +50,8 @@ fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
         &words.split(' ').chain(["--ignore-ipolicy", "-n", rig.name(0), name]).collect::<Vec<_>>(),
     )?;
     let file = std::fs::File::options().write(true).open(disk_of(rig, name)?)?;
-    let (mut random, mut piece) = (std::fs::File::open("/dev/urandom")?, vec![0; 1 << 20]);
+    let mut random = std::fs::File::open("/dev/urandom")?;
+    let mut piece = vec![0; 1 << 20];
     for mib in (0..size).step_by(nth) {
         random.read_exact(&mut piece)?;
         file.write_all_at(&piece, mib << 20)?;
@@ -60,11 +61,14 @@ fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
 
 /// CPU seconds and wall seconds of our copy, and of the pipeline.
 fn pass(rig: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
-    let (begun, before) = (Instant::now(), rig.cpu_us()?);
+    let begun = Instant::now();
+    let before = rig.cpu_us()?;
     rig.gantry(0, &["instance", "move", "-f", "-n", rig.name((number + 1) % 2), name])?;
     let ours = ((rig.cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64());
-    let (source, address) = (disk_of(rig, name)?.display().to_string(), free_address()?);
-    let (begun, before) = (Instant::now(), children_cpu_us()?);
+    let source = disk_of(rig, name)?.display().to_string();
+    let address = free_address()?;
+    let begun = Instant::now();
+    let before = children_cpu_us()?;
     shell(PIPELINE, rig.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
     Ok([ours, ((children_cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64())])
 }
@@ -74,7 +78,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         return Ok(vec![Figure::alone("skipped: the package socat is missing", "-", 0.0)]);
     }
     block_on(async {
-        let (rig, size) = (Voters::start(3).await?, if options.quick { 20 } else { DISK_MIB });
+        let rig = Voters::start(3).await?;
+        let size = if options.quick { 20 } else { DISK_MIB };
         shell(CERTIFICATE, rig.dir(), &[])?;
         let measure = |name, nth, value: &dyn Fn((f64, f64)) -> f64| -> anyhow::Result<_> {
             add(&rig, name, size, nth)?;

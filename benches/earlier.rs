@@ -45,10 +45,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
         return Ok(vec![Figure::alone(format!("skipped: {FOLDER_VARIABLE} is not set"), "-", 0.0)]);
     };
-    let (own, earlier) = (std::env::current_exe()?, folder.join("gantry-benches"));
+    let own = std::env::current_exe()?;
+    let earlier = folder.join("gantry-benches");
     let mut figures = Vec::new();
     for compared in &COMPARED {
-        let (mut what, mut ours, mut theirs) = (String::new(), Vec::new(), Vec::new());
+        let mut what = String::new();
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for _ in 0..options.passes(compared.n_passes) {
             theirs.push(measure(&earlier, compared, options)?.1);
             let (name, value) = measure(&own, compared, options)?;

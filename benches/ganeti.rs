@@ -37,7 +37,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let rig = Rig::start().await?;
         let mut figures = Vec::new();
         for words in COMMANDS {
-            let (mut ours, mut theirs) = (Vec::<Cost>::new(), Vec::<Cost>::new());
+            let mut ours = Vec::<Cost>::new();
+            let mut theirs = Vec::<Cost>::new();
             let own: Vec<&str> = words.split(' ').collect();
             for _ in 0..options.passes(7) {
                 theirs.push(ganeti.cost_of(words)?);
@@ -82,7 +83,8 @@ impl Ganeti {
         let (noun, rest) = words.split_once(' ').context("noun and verb")?;
         let program = format!("gnt-{noun}");
         let mut all = self.prefix.iter().map(String::as_str).chain([program.as_str()]);
-        let (start, before) = (Instant::now(), children_cpu_us()?);
+        let start = Instant::now();
+        let before = children_cpu_us()?;
         let first = all.next().context("a program")?;
         let output = command(Path::new(first))
             .args(all)

@@ -80,7 +80,8 @@ async fn boot<T>(
     disk: &Path,
     start: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(f64, T)> {
-    let (file, mut counter) = (File::options().read(true).write(true).open(disk)?, [0; 2]);
+    let file = File::options().read(true).write(true).open(disk)?;
+    let mut counter = [0; 2];
     file.write_all_at(&[IMAGE, &counter].concat(), 0)?;
     file.sync_all()?;
     let begun = Instant::now();
@@ -132,7 +133,8 @@ impl Monitor {
 }
 
 async fn starts(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     // The first start includes the daemon's probe of QEMU.
     for _ in 0..=n_passes {
         ours.push(boot(disks[0], || rig.run("instance startup web")).await?.0);
@@ -145,11 +147,13 @@ async fn starts(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result
 
 async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
     let path = rig.0.dir().join("monitor");
-    let (listener, monitor) = (UnixListener::bind(&path)?, format!("unix:{}", path.display()));
+    let listener = UnixListener::bind(&path)?;
+    let monitor = format!("unix:{}", path.display());
     rig.0.gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
     boot(disks[0], || rig.run("instance startup web")).await?;
     let mut our_source = Monitor::accept(&listener).await?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
     for number in 0..n_passes {
         let mut migrate = command(&crate::daemon_rig::gantry()?);
         migrate.args(["instance", "migrate", "-f", "-n", rig.0.name((number + 1) % 2), "web"]);
@@ -190,7 +194,8 @@ fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
 
 /// As much as Debian's cloud image has: 1 GiB of data on a disk of 3.
 fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
-    let (file, data) = (File::create(path)?, vec![0xa5; 1 << 20]);
+    let file = File::create(path)?;
+    let data = vec![0xa5; 1 << 20];
     file.set_len(3 << 30)?;
     file.write_all_at(IMAGE, 0)?;
     (0..1024).try_for_each(|number| file.write_all_at(&data, (1 + 2 * number) << 20))?;
@@ -206,7 +211,8 @@ pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
         write_cloud_image(&image)?;
         std::fs::write(rig.0.state(0).join("image-paths"), rig.0.dir().display().to_string())?;
         rig.run(&format!("image add {}", image.display()))?;
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for _ in 0..options.passes(9) {
             let begun = Instant::now();
             let add = "instance add -t file -o image:cloud --no-nics --ignore-ipolicy";
@@ -240,7 +246,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let ours = rig.add("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
         let theirs = rig.0.dir().join("bare.img");
         std::fs::copy(&ours, &theirs)?;
-        let (disks, n_passes) = ([ours.as_path(), &theirs], options.passes(15));
+        let disks = [ours.as_path(), &theirs];
+        let n_passes = options.passes(15);
         Ok(vec![
             starts(&rig, disks, n_passes).await?,
             downtimes(&rig, disks, n_passes).await?,

@@ -24,7 +24,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 async fn one_by_one(rig: &Rig, n: usize) -> anyhow::Result<Vec<Figure>> {
     let mut floor = FsyncFloor::start(rig.dir())?;
     rig.one_job_ms(no_op()).await?;
-    let (mut jobs, mut job_groups, mut floor_groups) = (Vec::new(), Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut job_groups = Vec::new();
+    let mut floor_groups = Vec::new();
     let mut all_appends = Vec::new();
     for _ in 0..n.div_ceil(GROUP) {
         let mut appends = Vec::with_capacity(GROUP);
@@ -56,7 +58,8 @@ async fn one_by_one(rig: &Rig, n: usize) -> anyhow::Result<Vec<Figure>> {
 
 async fn at_once(rig: &Rig, options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n = options.repeats(AT_ONCE);
-    let (mut rates, mut cpu) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut cpu = Vec::new();
     for _ in 0..options.passes(5) {
         let before = rig.daemon_cpu_us()?;
         let ms = rig.many_jobs_ms(vec![no_op(); n]).await?;

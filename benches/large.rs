@@ -21,7 +21,8 @@ const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let (empty, large) = (Rig::start().await?, Rig::start().await?);
+        let empty = Rig::start().await?;
+        let large = Rig::start().await?;
         // One of its own is changed.
         empty.add_instances(0, 1).await?;
         let n = options.repeats(INSTANCES);
@@ -63,7 +64,8 @@ async fn writes(
     for _ in 0..options.passes(20) {
         let rigs = [empty, large].into_iter().zip(&mut all).zip(&mut changes_of);
         for ((rig, of_rig), of_all) in rigs {
-            let (mut changes, mut no_ops) = (Vec::new(), Vec::new());
+            let mut changes = Vec::new();
+            let mut no_ops = Vec::new();
             for _ in 0..GROUP {
                 changes.push(rig.one_job_ms(stop(0)?).await?);
                 changes.push(rig.one_job_ms(start(0)?).await?);
@@ -111,7 +113,9 @@ fn looks(empty: &Rig, large: &Rig, options: &Options, n: usize) -> anyhow::Resul
     ];
     let mut figures = Vec::new();
     for words in &commands {
-        let (mut theirs, mut ours, mut wall) = (Vec::new(), Vec::new(), Vec::new());
+        let mut theirs = Vec::new();
+        let mut ours = Vec::new();
+        let mut wall = Vec::new();
         for _ in 0..options.passes(7) {
             // The small cluster has no such instance.
             let there = if words.contains(&one.as_str()) { &words[..2] } else { words };

@@ -7,7 +7,8 @@ use crate::local_rig::{Add, PATIENCE, PlainAdd, Receivers, on_one_thread};
 const ASKS: usize = 5_000;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
-    let (n_passes, n) = (options.passes(61), options.repeats(ASKS));
+    let n_passes = options.passes(61);
+    let n = options.repeats(ASKS);
     let [ours, actix, raw] = on_one_thread(move |receivers| async move {
         let mut all = [const { Vec::new() }; 3];
         for _ in 0..n_passes {

@@ -24,7 +24,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         for job in 0..n_held / SET {
             granted(&table.step(acquire(JobId(job + 1), job * SET)))?;
         }
-        let (mut grants, mut releases, mut maps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut grants = Vec::new();
+        let mut releases = Vec::new();
+        let mut maps = Vec::new();
         for _ in 0..n_passes {
             let event = acquire(JOB, n_held);
             let (us, effects) = us_of(|| table.step(event));

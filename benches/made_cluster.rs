@@ -54,8 +54,9 @@ pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> Str
     }
     let mut text = "default|group-uuid|preferred||\n\n".to_owned();
     for (at, node) in nodes.iter().enumerate() {
-        let ((memory, disk, cpus), free, free_disk) =
-            (node.kind, node.free_memory_mib, node.free_disk_mib);
+        let (memory, disk, cpus) = node.kind;
+        let free = node.free_memory_mib;
+        let free_disk = node.free_disk_mib;
         let _infallible = writeln!(
             text,
             "node{at}|{memory}|1024|{free}|{disk}|{free_disk}|{cpus}|N|group-uuid|12||N|0|1|1.0"

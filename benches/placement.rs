@@ -41,7 +41,8 @@ struct Run {
 }
 
 fn run_program(program: &Path, words: &[&str]) -> anyhow::Result<Run> {
-    let (start, before) = (Instant::now(), children_cpu_us()?);
+    let start = Instant::now();
+    let before = children_cpu_us()?;
     let output = command(program).args(words).output();
     let output = output.with_context(|| format!("run {}", program.display()))?;
     if !output.status.success() {
@@ -73,8 +74,11 @@ impl Bench {
 
     /// Moves of both ways to balance beside those of hbal.
     fn balance(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
-        let (mut theirs, mut same, mut cheapest) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut scores, mut copied) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+        let mut theirs = Vec::new();
+        let mut same = Vec::new();
+        let mut cheapest = Vec::new();
+        let mut scores = [Vec::new(), Vec::new()];
+        let mut copied = [Vec::new(), Vec::new()];
         let mut n_different = 0.0;
         for &(n_nodes, n_instances) in &SMALL[..options.repeats(SMALL.len())] {
             let file = self.cluster(n_nodes, n_instances)?;
@@ -127,15 +131,18 @@ impl Bench {
         }
         let hail = Figure::of_passes("hail, CPU", "ms", &costs[0], ("hail", &costs[1]));
         let words = [EMPTY, "--machine-readable", "--disk-template", "drbd"];
-        let (ours, peer) = (self.ours("hspace", &words)?, run_program(Path::new(HSPACE), &words)?);
-        let (ours, peer) = ([ours.cpu_s * 1e3], [peer.cpu_s * 1e3]);
+        let ours = self.ours("hspace", &words)?;
+        let peer = run_program(Path::new(HSPACE), &words)?;
+        let ours = [ours.cpu_s * 1e3];
+        let peer = [peer.cpu_s * 1e3];
         let hspace = Figure::of_passes("hspace, CPU", "ms", &ours, ("hspace", &peer));
         Ok(vec![hail.budget(Budget::RatioMax(0.1)), hspace.budget(Budget::RatioMax(0.02))])
     }
 
     /// Groups of nodes that can be rebooted together; fewer are better.
     fn reboot(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
-        let (mut costs, mut groups) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+        let mut costs = [Vec::new(), Vec::new()];
+        let mut groups = [Vec::new(), Vec::new()];
         let large = if options.quick { &SMALL[..1] } else { &[(20, 150), (60, 600), (100, 1000)] };
         for &(n_nodes, n_instances) in large {
             let file = self.cluster(n_nodes, n_instances)?;

@@ -85,7 +85,8 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
 
 /// Decodes every record and encodes its answer; all that came together goes back together.
 async fn answer(mut send: SendStream, mut recv: RecvStream) -> anyhow::Result<()> {
-    let (mut input, mut output) = (Vec::new(), Vec::new());
+    let mut input = Vec::new();
+    let mut output = Vec::new();
     while let Some(chunk) = recv.read_chunk(CHUNK_BYTES, true).await? {
         input.extend_from_slice(&chunk.bytes);
         let used = for_each_frame(&input, |body| {
@@ -146,7 +147,8 @@ impl QuinnPeer {
             .with_client_auth_cert(chain, key)?;
         tls.alpn_protocols = vec![ALPN.to_vec()];
         let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
-        let (runtime, addr) = (runtime()?, far.line.parse()?);
+        let runtime = runtime()?;
+        let addr = far.line.parse()?;
         let (endpoint, streams) = runtime.block_on(async {
             let endpoint = Endpoint::client(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
             let connection = endpoint.connect_with(config, addr, "any.bench")?.await?;
@@ -174,7 +176,8 @@ impl QuinnPeer {
     pub(crate) fn round_trips_us(&mut self, n: usize) -> anyhow::Result<Vec<f64>> {
         self.run(move |mut send, mut recv| async move {
             let mut all = Vec::with_capacity(n);
-            let (mut output, mut input) = (Vec::new(), Vec::new());
+            let mut output = Vec::new();
+            let mut input = Vec::new();
             for number in 0..n as u64 {
                 let start = Instant::now();
                 output.clear();
@@ -205,11 +208,13 @@ impl QuinnPeer {
     where
         F: Future<Output = anyhow::Result<((), SendStream, RecvStream)>> + Send + 'static,
     {
-        let (near, far) = (cpu_us(std::process::id())?, self.far.cpu_us()?);
+        let near = cpu_us(std::process::id())?;
+        let far = self.far.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
-        let (near, far) = (cpu_us(std::process::id())? - near, self.far.cpu_us()? - far);
+        let near = cpu_us(std::process::id())? - near;
+        let far = self.far.cpu_us()? - far;
         Ok(Flow::of(n, wall_us, near, far))
     }
 }

@@ -95,7 +95,8 @@ pub(crate) struct Flow {
 impl Flow {
     pub(crate) fn of(n: usize, wall_us: f64, near_cpu_us: f64, far_cpu_us: f64) -> Self {
         let n = n as f64;
-        let (near_cpu_us, far_cpu_us) = (near_cpu_us / n, far_cpu_us / n);
+        let near_cpu_us = near_cpu_us / n;
+        let far_cpu_us = far_cpu_us / n;
         Self { wall_us: wall_us / n, near_cpu_us, far_cpu_us }
     }
 }
@@ -188,11 +189,13 @@ impl Asker {
     where
         F: Future<Output = anyhow::Result<()>> + 'static,
     {
-        let (near, far) = (cpu_us(std::process::id())?, self.far.cpu_us()?);
+        let near = cpu_us(std::process::id())?;
+        let far = self.far.cpu_us()?;
         let start = Instant::now();
         self.run(work)?;
         let wall_us = start.elapsed().as_nanos() as f64 / 1e3;
-        let (near, far) = (cpu_us(std::process::id())? - near, self.far.cpu_us()? - far);
+        let near = cpu_us(std::process::id())? - near;
+        let far = self.far.cpu_us()? - far;
         Ok(Flow::of(n, wall_us, near, far))
     }
 
@@ -250,7 +253,8 @@ impl Flows {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let n_passes = options.passes(21);
-    let (ours_dir, quinn_dir) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let ours_dir = tempfile::tempdir()?;
+    let quinn_dir = tempfile::tempdir()?;
     let udp = UdpPeer::start()?;
     let mut quinn = QuinnPeer::start(quinn_dir.path())?;
     // Made by the node itself, so that nobody else can read its keys.

@@ -45,7 +45,8 @@ const GROUP: GroupUuid = GroupUuid(Uuid::from_u128(2));
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
-        let (n, n_changes) = (options.repeats(INSTANCES), options.repeats(CHANGES));
+        let n = options.repeats(INSTANCES);
+        let n_changes = options.repeats(CHANGES);
         let (with, dir) = changes(n, n_changes, EVERY).await?;
         let snapshot = std::fs::metadata(dir.path().join("state.snapshot"));
         let mib = snapshot.context("no snapshot was made")?.len() as f64 / f64::from(1 << 20);
@@ -130,7 +131,8 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
     .await?;
     let at = Timestamp::default();
     let name = ClusterName::new("cluster.bench")?;
-    let (host, address) = (NodeName::new("node1.bench")?, "127.0.0.1:1811".to_owned());
+    let host = NodeName::new("node1.bench")?;
+    let address = "127.0.0.1:1811".to_owned();
     let entry = InitCluster {
         cluster: Cluster {
             candidate_pool_size: 1,
@@ -146,7 +148,8 @@ async fn open(dir: &Path, snapshot_every: u64) -> anyhow::Result<(Store, ReignId
 }
 
 fn added(number: usize) -> anyhow::Result<ConfigDelta> {
-    let (number, at) = (number as u128, Timestamp::default());
+    let number = number as u128;
+    let at = Timestamp::default();
     let uuid = InstanceUuid(Uuid::from_u128(number));
     let disk = Disk {
         growth: None,

@@ -38,7 +38,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let client = rig.client_at(door).await?;
         let before = client.cluster().await?.reign;
         let hog = Hog::start(rig.dir().join("hog"))?;
-        let (begun, submitters) = (Instant::now(), Submitters::start(&client, SUBMITTERS));
+        let begun = Instant::now();
+        let submitters = Submitters::start(&client, SUBMITTERS);
         let seconds = u64::try_from(options.repeats(SECONDS))?;
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let acks = submitters.end().await?;

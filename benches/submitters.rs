@@ -35,7 +35,8 @@ pub(crate) struct Submitters {
 impl Submitters {
     /// So many, over one connection.
     pub(crate) fn start(client: &Client, n: usize) -> Self {
-        let (ends, acks) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
+        let ends = Arc::new(AtomicBool::new(false));
+        let acks = Arc::new(Mutex::new(Vec::new()));
         let start = || tokio::spawn(submit(client.clone(), Arc::clone(&ends), Arc::clone(&acks)));
         let tasks = (0..n).map(|_| start()).collect();
         Self { ends, acks, tasks }

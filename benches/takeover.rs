@@ -94,7 +94,8 @@ async fn pass(rig: &mut Voters, trouble: Trouble) -> anyhow::Result<Pass> {
     let any = rig.client_at(0).await?;
     rig.until_all_vote(&any).await?;
     let old = rig.master(&any).await?;
-    let (door, heir) = (rig.another(old), rig.another(rig.another(old)));
+    let door = rig.another(old);
+    let heir = rig.another(rig.another(old));
     let client = rig.client_at(door).await?;
     let before = all_jobs(&client).await?;
     let submitters = Submitters::start(&client, SUBMITTERS);

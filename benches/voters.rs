@@ -35,8 +35,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             rigs.push((rig, client));
         }
         let n_jobs = options.repeats(AT_ONCE);
-        let (mut waits, mut rates) =
-            (vec![Vec::new(); CLUSTERS.len()], vec![Vec::new(); CLUSTERS.len()]);
+        let mut waits = vec![Vec::new(); CLUSTERS.len()];
+        let mut rates = vec![Vec::new(); CLUSTERS.len()];
         for _ in 0..options.passes(7) {
             for (at, (_, client)) in rigs.iter().enumerate() {
                 let mut some = Vec::with_capacity(GROUP);

@@ -363,7 +363,8 @@ pub async fn a_deaf_guest_is_killed_in_time(bench: &mut dyn Bench) {
 /// A later request wins over the patience of the first.
 pub async fn a_deaf_guest_is_killed_as_soon_as_somebody_wants_that(bench: &mut dyn Bench) {
     let guest = deaf(bench).await;
-    let (hv, urge) = (bench.hypervisor(), Urge::default());
+    let hv = bench.hypervisor();
+    let urge = Urge::default();
     urge.hurry(STOP_TIME * 1_000);
     let stopping = hv.stop(guest.instance(), urge.patience());
     let (stopped, ()) = tokio::join!(stopping, async {
@@ -377,7 +378,8 @@ pub async fn a_deaf_guest_is_killed_as_soon_as_somebody_wants_that(bench: &mut d
 /// Nobody wants it down any more: it is as it was, and can be stopped later.
 pub async fn a_guest_that_is_given_up_runs_on(bench: &mut dyn Bench) {
     let guest = deaf(bench).await;
-    let (hv, urge) = (bench.hypervisor(), Urge::default());
+    let hv = bench.hypervisor();
+    let urge = Urge::default();
     urge.hurry(STOP_TIME);
     let stopping = hv.stop(guest.instance(), urge.patience());
     let (stopped, ()) = tokio::join!(stopping, async {
@@ -535,7 +537,8 @@ pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
 /// A stop is seen by the guest's absence.
 pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
     let guest = running(bench).await;
-    let (instance, hypervisor) = (guest.instance(), guest.report.hypervisor);
+    let instance = guest.instance();
+    let hypervisor = guest.report.hypervisor;
     let hv = bench.hypervisor();
     let disks = Vec::new();
     let stop = InstanceStop { instance, hypervisor, timeout: Millis(0), epoch: None, disks };
@@ -548,7 +551,8 @@ pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
 /// A reset is recognised by its mark.
 pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
     let guest = running(bench).await;
-    let (instance, hypervisor) = (guest.instance(), guest.report.hypervisor);
+    let instance = guest.instance();
+    let hypervisor = guest.report.hypervisor;
     let hv = bench.hypervisor();
     let marked = |number| InstanceReboot { instance, hypervisor, mark: Uuid::from_u128(number) };
     let recovered = hv.recover(GuestIntent::Reboot(&marked(1))).await;

@@ -131,7 +131,8 @@ mod tests {
     async fn whoever_waits_notices_at_once() {
         let shortenings: [fn(&Urge); 2] = [|urge| urge.hurry(Duration::ZERO), Urge::give_up];
         for shorten in shortenings {
-            let (urge, begun) = (Urge::default(), Instant::now());
+            let urge = Urge::default();
+            let begun = Instant::now();
             urge.hurry(LONG);
             let mut patience = urge.patience();
             tokio::join!(patience.wait(LONG, std::future::pending::<()>()), async {
@@ -145,7 +146,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_that_nobody_can_shorten_ends_in_time() {
-        let (mut patience, begun) = (Patience::from(SHORT), Instant::now());
+        let mut patience = Patience::from(SHORT);
+        let begun = Instant::now();
         patience.wait(LONG, std::future::pending::<()>()).await;
         assert_eq!((begun.elapsed(), patience.left()), (SHORT, Left::Nothing));
     }

@@ -266,8 +266,10 @@ pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
 /// Only the beginning of the disk is the image's.
 pub async fn an_image_is_written_and_what_follows_it_stays(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    let (first, second) = (bootable(7, 3000), bootable(8, 1000));
-    let (long, short) = (bench.image(&first), bench.image(&second));
+    let first = bootable(7, 3000);
+    let second = bootable(8, 1000);
+    let long = bench.image(&first);
+    let short = bench.image(&second);
     write_image(bench, &disk, &long).await.expect("written");
     write_image(bench, &disk, &short).await.expect("written");
     if let Some(bytes) = content(bench, &disk).await {
@@ -451,7 +453,8 @@ pub async fn an_image_may_end_with_a_hole_inside_a_sector(bench: &mut dyn Bench)
 
 /// Disks without data refuse to be copied.
 pub async fn a_copy_has_the_content_of_its_source(bench: &mut dyn Bench) {
-    let (source, target) = (made(bench).await, made(bench).await);
+    let source = made(bench).await;
+    let target = made(bench).await;
     let bytes = fill(bench, &source, b's').await;
     let storage = bench.storage();
     let copied = writer().copy((&*storage, &source), (&*storage, &target)).await;

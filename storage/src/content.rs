@@ -62,9 +62,11 @@ impl Content {
         if let Some(records) = storage.capabilities().records {
             return records.write_image(disk, image).await;
         }
-        let (path, images) = (image.to_owned(), self.images.clone());
+        let path = image.to_owned();
+        let images = self.images.clone();
         let image = self.work("read an image", move || ImageFile::open(&path, &images)).await?;
-        let (format, size_bytes) = (image.format(), disk.size.bytes());
+        let format = image.format();
+        let size_bytes = disk.size.bytes();
         let write = move |device: &Path| {
             image.check_fits(size_bytes)?;
             let file = open(device)?;
@@ -159,7 +161,8 @@ impl Content {
     /// # Errors
     /// When the disk does not exist, or there is no room.
     pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
-        let (path, all) = (attach(storage, disk).await?, 0..disk.size.bytes());
+        let path = attach(storage, disk).await?;
+        let all = 0..disk.size.bytes();
         let reserve =
             move || sparse::reserve(&open(&path)?, all).map_err(failed("reserve space for", &path));
         self.work("reserve space", reserve).await

@@ -326,7 +326,8 @@ pub(crate) async fn recover_by_finding(
 
 /// The size of a disk that was found, if it is large enough.
 pub(crate) fn check_holds(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
-    let (place, expected_bytes) = (disk.location.to_string(), disk.size.bytes());
+    let place = disk.location.to_string();
+    let expected_bytes = disk.size.bytes();
     match size_bytes {
         None => Err(StorageError::NotFound { disk: disk.uuid, place }),
         Some(actual_bytes) if actual_bytes < expected_bytes => {

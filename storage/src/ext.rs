@@ -130,7 +130,8 @@ fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storage
         let failed = |source| StorageError::Io { attempt: "list", path: place.clone(), source };
         for entry in std::fs::read_dir(place).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            let (directory, name) = (entry.path(), entry.file_name().display().to_string());
+            let directory = entry.path();
+            let name = entry.file_name().display().to_string();
             if directory.is_dir() && is_program_name(&name) {
                 let found = parameters_of(&directory, &name);
                 let problem = found.as_ref().err().map(|error| ErrorChain(error).to_string());
@@ -182,7 +183,8 @@ impl ExtStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        let (search_path, wanted) = (self.search_path.clone(), provider.clone());
+        let search_path = self.search_path.clone();
+        let wanted = provider.clone();
         let found = self.work(move || find_provider(&search_path, &wanted)).await?;
         let (directory, known) = found
             .map_err(|error| StorageError::NotSetUp { why: ErrorChain(&error).to_string() })?;
@@ -190,7 +192,8 @@ impl ExtStorage {
             parameters.iter().map(|(key, it)| (format!("EXTP_{}", key.to_uppercase()), it.clone()));
         let ids = [("VOL_NAME".into(), name.clone()), ("VOL_UUID".into(), disk.uuid.to_string())];
         let label = label.clone().map(|label| ("VOL_CNAME".into(), label));
-        let (storage, variables) = (self, own.chain(ids).chain(label).collect());
+        let storage = self;
+        let variables = own.chain(ids).chain(label).collect();
         let _turn =
             self.turns[usize::from(disk.uuid.0.as_bytes()[0]) % self.turns.len()].lock().await;
         Ok(Scripts { storage, disk, provider, directory, known, variables, _turn })
@@ -224,7 +227,8 @@ impl Scripts<'_> {
 
     /// Says whether the volume was marked as attached, and sets the mark if `new` has a value.
     async fn mark(&self, new: Option<bool>) -> Result<bool, StorageError> {
-        let (marks, attempt) = (self.storage.marks.clone(), "update");
+        let marks = self.storage.marks.clone();
+        let attempt = "update";
         let path = marks.join(self.disk.uuid.to_string());
         let update = move |path: &PathBuf| -> io::Result<bool> {
             let old = path.try_exists()?;
@@ -248,7 +252,8 @@ impl Scripts<'_> {
             Err(StorageError::Tool { source, .. })
                 if matches!(*source, CommandError::Failed { .. }) =>
             {
-                let (disk, error) = (self.disk.uuid, ErrorChain(&*source));
+                let disk = self.disk.uuid;
+                let error = ErrorChain(&*source);
                 tracing::info!(%disk, %error, "a volume that cannot be attached counts as missing");
                 return Ok(None);
             }
@@ -361,7 +366,9 @@ impl Scripts<'_> {
         let Some(key) = given.find(|key| !self.known.contains(&key.to_lowercase())) else {
             return Ok(());
         };
-        let (provider, key, known) = (self.provider, key.to_lowercase(), self.known.join(", "));
+        let provider = self.provider;
+        let key = key.to_lowercase();
+        let known = self.known.join(", ");
         let why = format!("provider {provider} has no parameter {key}; it has: {known}");
         Err(StorageError::NotSetUp { why })
     }
@@ -392,7 +399,8 @@ impl Storage for ExtStorage {
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
-            let (disk, scripts) = (&new.disk, self.scripts(&new.disk).await?);
+            let disk = &new.disk;
+            let scripts = self.scripts(&new.disk).await?;
             scripts.check_parameters()?;
             if scripts.find().await?.is_none() {
                 scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;

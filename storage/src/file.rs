@@ -177,7 +177,8 @@ impl Storage for FileStorage {
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
         Box::pin(async {
-            let (directory, mark) = (self.directory.clone(), self.mark.clone());
+            let directory = self.directory.clone();
+            let mark = self.mark.clone();
             let look = move || {
                 let others = directory.others()?.into_iter();
                 let others = others.filter(|other| SharedMark::is_in(other) == mark.is_some());
@@ -198,7 +199,8 @@ impl Storage for FileStorage {
         pool: &'a str,
         _found: &'a mut Examination,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
-        let (allowed, path) = (self.directory.allowed.clone(), PathBuf::from(pool));
+        let allowed = self.directory.allowed.clone();
+        let path = PathBuf::from(pool);
         let look = move || {
             allowed.map_or(Ok(()), |allowed| allowed.check(&path.join("disk")))?;
             // What is missing below it is made with the first disk.
@@ -214,7 +216,9 @@ impl Storage for FileStorage {
     }
 
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
-        let (directory, mark, pool) = (self.directory.clone(), self.mark.clone(), pool.to_owned());
+        let directory = self.directory.clone();
+        let mark = self.mark.clone();
+        let pool = pool.to_owned();
         let look = move || {
             let pool = PathBuf::from(pool);
             let directory = directory.around(&pool)?;
@@ -231,7 +235,8 @@ impl Storage for FileStorage {
     }
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
-        let (allowed, mark) = (self.directory.allowed.clone(), self.mark.clone());
+        let allowed = self.directory.allowed.clone();
+        let mark = self.mark.clone();
         Box::pin(self.on_file("create a disk", &new.disk, move |place| {
             mark.map_or(Ok(()), |mark| mark.check(&place.base))?;
             if let Some(allowed) = allowed {
@@ -365,7 +370,8 @@ impl Place {
     }
 
     fn conflict(&self, actual_bytes: u64) -> StorageError {
-        let (path, expected_bytes) = (self.path.clone(), self.size_bytes);
+        let path = self.path.clone();
+        let expected_bytes = self.size_bytes;
         StorageError::Conflict { path, expected_bytes, actual_bytes }
     }
 
@@ -375,7 +381,8 @@ impl Place {
         let added = self.size_bytes.saturating_sub(self.actual_bytes()?);
         let parent = self.path.parent().unwrap_or(&self.base);
         if MiB(added.div_ceil(MIB_BYTES)) > room_at(parent)?.free {
-            let (path, size) = (self.path.clone(), MiB(added.div_ceil(MIB_BYTES)));
+            let path = self.path.clone();
+            let size = MiB(added.div_ceil(MIB_BYTES));
             return Err(StorageError::NoSpace { path, size, source: None });
         }
         let mut file = self.open_disk(true)?;
@@ -453,7 +460,9 @@ impl Place {
         attempt: &'static str,
         path: &Path,
     ) -> impl FnOnce(io::Error) -> StorageError {
-        let (wanted, size, path) = (self.path.clone(), self.disk.size, path.to_owned());
+        let wanted = self.path.clone();
+        let size = self.disk.size;
+        let path = path.to_owned();
         move |source| match source.kind() {
             ErrorKind::StorageFull | ErrorKind::FileTooLarge | ErrorKind::QuotaExceeded => {
                 StorageError::NoSpace { path: wanted, size, source: Some(source) }

@@ -61,8 +61,9 @@ impl GlusterStorage {
     /// What is mounted at a mount point, which is made if it is missing. The mount itself is not
     /// touched: that would block while its bricks are down.
     async fn source_at(&self, point: &Path) -> Result<Option<String>, StorageError> {
-        let (path, allowed, attempt) =
-            (point.to_owned(), self.allowed.clone(), "mount a volume at");
+        let path = point.to_owned();
+        let allowed = self.allowed.clone();
+        let attempt = "mount a volume at";
         let runner = Arc::clone(&self.runner);
         let look = move || {
             if path.parent() != Some(Path::new(GLUSTER_DIRECTORY)) {
@@ -111,9 +112,11 @@ impl GlusterStorage {
             })?;
         }
         // The program may report success without a mount. Files would then go to the local disk.
-        let (found, wanted) = (self.source_at(&point).await?, format!("{host}:{volume}"));
+        let found = self.source_at(&point).await?;
+        let wanted = format!("{host}:{volume}");
         if found.as_deref().map(|source| source.replace(":/", ":")) != Some(wanted.clone()) {
-            let (found, point) = (found.unwrap_or("nothing".into()), point.display());
+            let found = found.unwrap_or("nothing".into());
+            let point = point.display();
             let why = format!(
                 "{found} is mounted at {point} instead of {wanted}; see /var/log/glusterfs"
             );

@@ -175,7 +175,8 @@ impl<'a> Image<'a> {
                 (_, Some(BUSY)) => ", which is in use; `rbd status` names its clients",
                 _ => "",
             };
-            let (program, name) = ("rbd".into(), format!("image {}/{}", self.pool, self.name));
+            let program = "rbd".into();
+            let name = format!("image {}/{}", self.pool, self.name);
             StorageError::Tool { program, attempt, name, hint, source: source.into() }
         }
     }
@@ -318,7 +319,8 @@ impl Storage for RbdStorage {
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
-            let (disk, image) = (&new.disk, self.image(&new.disk)?);
+            let disk = &new.disk;
+            let image = self.image(&new.disk)?;
             let found = image.size().await?;
             if found.is_none() {
                 image.change("create", image.on_it(&["create", &size_option(disk)])).await?;
@@ -531,7 +533,8 @@ impl Marks for RbdStorage {
         marks: [&'a str; 2],
     ) -> Done<'a, Vec<std::ops::Range<u64>>> {
         Box::pin(async move {
-            let (image, [old, new]) = (self.image(disk)?, marks.map(snapshot_of));
+            let image = self.image(disk)?;
+            let [old, new] = marks.map(snapshot_of);
             let diff = image.on_it(&["diff", &format!("--from-snap={old}")]);
             let all = image.read::<Vec<Change>>(diff.arg(format!("--snap={new}"))).await;
             let mut all = all.map_err(image.failed("compare two snapshots of"))?;

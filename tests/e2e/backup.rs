@@ -162,7 +162,8 @@ fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let script =
         r#"cat "$EXPORT_DEVICE"; : >half; until [ -e go ]; do sleep 0.05; done; exit $(cat go)"#;
     define(&cluster, 2, script, "");
-    let (client, os) = (cluster.spawn(1, &export), cluster.node(1).state_dir.join("os/tiny"));
+    let client = cluster.spawn(1, &export);
+    let os = cluster.node(1).state_dir.join("os/tiny");
     eventually("the script runs", || os.join("half").exists().then_some(()));
     interrupt(&mut cluster);
     let why = client.finish().failure(1).to_owned();
@@ -224,7 +225,8 @@ fn move_to(old: &Cluster, new: &Cluster, options: &str) -> Finished {
 // covers: O59 O105 X206 C257
 #[test]
 fn an_instance_moves_to_another_cluster() {
-    let (old, new) = (Cluster::of_one(), Cluster::of(2));
+    let old = Cluster::of_one();
+    let new = Cluster::of(2);
     let data = add(&old, "--no-install -o tiny -B vcpus=3 --os-parameters-private key=sesame");
     run(&old, "instance startup web1.t").success();
     move_to(&old, &new, "--dest-primary-node node2.t --compress gzip web1").success();
@@ -245,7 +247,8 @@ fn an_instance_moves_to_another_cluster() {
 
 #[test]
 fn a_guest_that_the_other_cluster_could_not_start_is_not_stopped() {
-    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    let old = Cluster::of_one();
+    let new = Cluster::of_one();
     add(&old, "--no-install");
     run(&old, "instance startup web1.t").success();
     let refused = move_to(&old, &new, "--ignore-ipolicy -B memory=100T web1.t");
@@ -255,7 +258,8 @@ fn a_guest_that_the_other_cluster_could_not_start_is_not_stopped() {
 
 #[test]
 fn an_instance_whose_copy_fails_runs_again() {
-    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    let old = Cluster::of_one();
+    let new = Cluster::of_one();
     add(&old, "--no-install");
     run(&old, "instance startup web1.t").success();
     std::fs::remove_file(disk_of(&old, "web1.t")).expect("removed");
@@ -271,7 +275,8 @@ fn an_export_returns_from_an_ova() {
     let cluster = Cluster::of_one();
     let data = add(&cluster, "--no-install -B vcpus=3");
     run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();
-    let (from, to) = (exports(&cluster, 1).join("web1.t/config.ini"), cluster.disks().join(".."));
+    let from = exports(&cluster, 1).join("web1.t/config.ini");
+    let to = cluster.disks().join("..");
     let pack = format!("ovf export --ova -f vmdk --output-dir {} {}", to.display(), from.display());
     let package = run(&cluster, &pack).success().trim().to_owned();
     run(&cluster, &format!("ovf import -n web2.t {package}")).success();

@@ -80,7 +80,8 @@ fn node_certificates_alone_are_renewed_under_running_daemons() {
     let cluster = Cluster::of(2);
     let files = [1, 2].map(|node| cluster.node(node).state_dir.join("node.pem"));
     let read = || files.clone().map(|file| std::fs::read(file).expect("a certificate"));
-    let (before, authority) = (read(), authority_of(&cluster));
+    let before = read();
+    let authority = authority_of(&cluster);
     cluster.gantry(&["cluster", "renew-crypto", "--new-node-certificates", "-f"]).success();
     let after = read();
     assert!(before.iter().zip(&after).all(|(before, after)| before != after));

@@ -40,12 +40,15 @@ fn another_takes_over_and_the_old_leader_follows_when_its_interface_is_back() {
     let old = cluster.agreed_master([1, 2]);
     let stay = cluster.all_but(old);
     let before: BTreeSet<u64> = cluster.jobs().into_iter().map(|(job, _)| job).collect();
-    let (end, under_way) = (AtomicBool::new(false), AtomicBool::new(false));
+    let end = AtomicBool::new(false);
+    let under_way = AtomicBool::new(false);
 
     let (told, kept) = std::thread::scope(|scope| {
         let clients = [stay[0], stay[1]].map(|at| {
             scope.spawn({
-                let (cluster, end, under_way) = (&cluster, &end, &under_way);
+                let cluster = &cluster;
+                let end = &end;
+                let under_way = &under_way;
                 move || submit(cluster, at, end, under_way)
             })
         });

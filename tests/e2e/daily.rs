@@ -47,7 +47,8 @@ fn a_command_runs_on_all_nodes_and_the_master_is_last() {
 fn a_file_of_several_pieces_arrives_whole_and_does_not_replace_itself() {
     use std::os::unix::fs::MetadataExt as _;
     let cluster = Cluster::of(2);
-    let (file, content) = (cluster.place.join("hosts"), "0123456789".repeat(100_000));
+    let file = cluster.place.join("hosts");
+    let content = "0123456789".repeat(100_000);
     std::fs::write(&file, &content).expect("written");
     // The nodes share this machine's files: a copy that differed would replace the original.
     let original = std::fs::File::open(&file).expect("opened");
@@ -77,7 +78,8 @@ fn a_daemon_with_its_own_directory_does_not_reset_the_machine() {
 #[test]
 fn an_emergency_power_off_stops_the_guests_and_brings_the_same_ones_back() {
     let cluster = Cluster::of(2);
-    let (helper, calls) = (cluster.place.join("oob/helper"), cluster.place.join("calls"));
+    let helper = cluster.place.join("oob/helper");
+    let calls = cluster.place.join("calls");
     script(&helper, &format!("echo $1 $2 >>{}", path(&calls)));
     let parameter = format!("oob_program={}", path(&helper));
     run(&cluster, &format!("cluster modify --node-parameters {parameter}")).success();

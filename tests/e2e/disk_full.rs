@@ -125,7 +125,8 @@ fn fill(file: &Path) {
 fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
     let mut cluster = Cluster::made();
     let log = cluster.node(1).state_dir.join("log");
-    let (aside, log_text) = (cluster.place.join("log-before"), log.display());
+    let aside = cluster.place.join("log-before");
+    let log_text = log.display();
     std::fs::create_dir_all(&aside).expect("a place beside it");
     copy(&cluster, &log, &aside);
     let script = format!(
@@ -144,7 +145,8 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
     // Long, so that the log is written soon where it has never been.
     let reason = "x".repeat(16 * 1024);
     let words = ["debug", "delay", "--submit", "--print-jobid", "--reason", &reason, "0.01"];
-    let (mut acknowledged, mut refused) = (1, 0);
+    let mut acknowledged = 1;
+    let mut refused = 0;
     let first = loop {
         let submitted = cluster.gantry(&words);
         if submitted.code() != Some(0) {

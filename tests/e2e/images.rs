@@ -36,7 +36,8 @@ impl Server {
 
     /// Answers one request with the first bytes of the image.
     fn send(&self, n_bytes: usize) -> TcpStream {
-        let (mut client, image) = (self.0.accept().expect("a request").0, image());
+        let mut client = self.0.accept().expect("a request").0;
+        let image = image();
         BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
         write!(client, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", image.len()).expect("sent");
         client.write_all(&image[..n_bytes]).expect("sent");
@@ -51,7 +52,8 @@ fn download(cluster: &Cluster, server: &Server, checksum: &str) -> String {
 }
 
 fn with_image(n_nodes: usize) -> Cluster {
-    let (cluster, server) = (Cluster::of(n_nodes), Server::new());
+    let cluster = Cluster::of(n_nodes);
+    let server = Server::new();
     let job = download(&cluster, &server, CHECKSUM);
     server.send(image().len());
     run(&cluster, &format!("job watch {job}")).success();
@@ -89,8 +91,10 @@ fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
 #[test]
 #[ignore = "needs curl"]
 fn one_command_fetches_a_published_image_and_only_the_first_one_does() {
-    let (cluster, mirror) = (Cluster::of(1), "--image-mirror");
-    let (name, server) = ("debian-13-generic-amd64.qcow2", Server::new());
+    let cluster = Cluster::of(1);
+    let mirror = "--image-mirror";
+    let name = "debian-13-generic-amd64.qcow2";
+    let server = Server::new();
     let add = format!("{ADD} -o image:debian-13 {mirror} {}", server.url().replace("tiny.raw", ""));
     let job = run(&cluster, &format!("{add} --submit --print-jobid web1.t"));
     for _ in 0..2 {
@@ -138,7 +142,9 @@ fn a_compressed_qcow2_image_is_converted() {
 #[test]
 #[ignore = "needs curl"]
 fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
-    let (cluster, server, wrong) = (Cluster::of(1), Server::new(), "0".repeat(64));
+    let cluster = Cluster::of(1);
+    let server = Server::new();
+    let wrong = "0".repeat(64);
     for (checksum, n_bytes, why) in
         [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "curl: (18)")]
     {
@@ -152,7 +158,8 @@ fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
 #[test]
 #[ignore = "needs curl"]
 fn a_slow_download_reports_its_progress_and_can_be_canceled() {
-    let (cluster, server) = (Cluster::of(1), Server::new());
+    let cluster = Cluster::of(1);
+    let server = Server::new();
     let job = download(&cluster, &server, CHECKSUM);
     let client = server.send(3 << 19);
     let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
@@ -168,10 +175,12 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
 #[test]
 #[ignore = "needs curl"]
 fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
-    let (cluster, server) = (Cluster::of(1), Server::new());
+    let cluster = Cluster::of(1);
+    let server = Server::new();
     let add = "instance add --submit --print-jobid -t file -s 4M -H fake --no-nics --image";
     let submitted = run(&cluster, &format!("{add} {} web1.t", server.url()));
-    let (job, client) = (submitted.success().trim(), server.send(3 << 19));
+    let job = submitted.success().trim();
+    let client = server.send(3 << 19);
     let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
     eventually("a report", || info().contains("Downloaded 1 of 3 MiB").then_some(()));
     run(&cluster, &format!("job cancel {job}")).success();
@@ -183,7 +192,8 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
 #[test]
 #[ignore = "needs curl"]
 fn a_download_begins_again_after_the_death_of_its_daemon() {
-    let (mut cluster, server) = (Cluster::of(1), Server::new());
+    let mut cluster = Cluster::of(1);
+    let server = Server::new();
     let job = download(&cluster, &server, CHECKSUM);
     let _orphan = server.send(1 << 20);
     cluster.kill(1);
@@ -241,7 +251,8 @@ fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
 
 /// Reinstalls an instance whose disk ends in `old`, from a server that sends only this much.
 fn reinstall_from_server(n_bytes: usize) -> (Cluster, Finished) {
-    let (cluster, server) = (Cluster::of_one(), Server::new());
+    let cluster = Cluster::of_one();
+    let server = Server::new();
     run(&cluster, &format!("{ADD} --no-install web1.t")).success();
     write_at(&disk_of(&cluster, "web1.t"), b"old", (4 << 20) - 3);
     let image = format!("os-image={}", server.url());

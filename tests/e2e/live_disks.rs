@@ -53,7 +53,8 @@ fn last_block(cluster: &Cluster) -> u64 {
 
 /// The guest goes through all its blocks, on the disk that the configuration names.
 fn assert_writes(cluster: &Cluster) -> u64 {
-    let (from, console) = (last_block(cluster), console::open(cluster, 1, "web1.t", ""));
+    let from = last_block(cluster);
+    let console = console::open(cluster, 1, "web1.t", "");
     let last = eventually("the guest has checked all blocks", || {
         let said = console.stdout();
         assert!(!said.contains("LOST"), "{said}");

@@ -30,7 +30,8 @@ fn the_daemons_own_user_needs_no_certificate() {
     let mode = std::fs::metadata(state_dir).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o700, "no group, nobody else");
     // From a directory without any: the daemon replaces those that it misses in its own.
-    let (address, none) = (&cluster.node(1).address, cluster.place.join("none"));
+    let address = &cluster.node(1).address;
+    let none = cluster.place.join("none");
     let none = none.display().to_string();
     cluster.run(&["node", "list", "--state-dir", &none, "--endpoint", address]).failure(5);
 }
@@ -80,7 +81,8 @@ fn others_are_told_what_they_lack() {
 #[test]
 fn a_certificate_for_a_reader_lets_it_look_from_afar_until_the_authority_is_replaced() {
     let cluster = Cluster::of_one();
-    let (out, address) = (cluster.place.join("reader"), cluster.node(1).address.clone());
+    let out = cluster.place.join("reader");
+    let address = cluster.node(1).address.clone();
     let dir = out.display().to_string();
     let issue = ["cluster", "issue-certificate", "--role", "reader", "--out", &dir, "monitoring"];
     cluster.gantry(&issue).success();

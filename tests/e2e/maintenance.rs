@@ -31,7 +31,8 @@ fn each_node_is_empty_while_its_command_runs_and_only_a_failed_one_is_repeated()
     let cluster = with_guests(Cluster::of_voters(3));
     let refused = cluster.gantry(&["cluster", "maintain", "-f", "true"]);
     assert!(refused.failure(1).contains("cannot migrate: local"), "{refused}");
-    let (log, broken) = (cluster.place.join("log"), cluster.place.join("broken-node3.t"));
+    let log = cluster.place.join("log");
+    let broken = cluster.place.join("broken-node3.t");
     std::fs::write(&broken, "").expect("written");
     let command = format!(
         "echo $GANTRY_NODE $($GANTRY_PROGRAM local list | grep -c running) >>{} && \
@@ -60,7 +61,8 @@ fn each_node_is_empty_while_its_command_runs_and_only_a_failed_one_is_repeated()
 #[test]
 fn a_command_runs_once_although_its_client_and_its_daemon_are_killed() {
     let mut cluster = with_guests(Cluster::of(2));
-    let (log, go) = (cluster.place.join("log"), cluster.place.join("go"));
+    let log = cluster.place.join("log");
+    let go = cluster.place.join("go");
     let command = format!(
         "echo $GANTRY_NODE >>{}; until [ -e {} ]; do sleep 0.1; done",
         path(&log),
@@ -87,7 +89,8 @@ fn a_command_runs_once_although_its_client_and_its_daemon_are_killed() {
 #[ignore = "needs QEMU"]
 fn two_clients_at_once_run_the_command_once() {
     let cluster = Cluster::of(2);
-    let (log, go) = (cluster.place.join("log"), cluster.place.join("go"));
+    let log = cluster.place.join("log");
+    let go = cluster.place.join("go");
     let command =
         format!("echo ran >>{}; until [ -e {} ]; do sleep 0.1; done", path(&log), path(&go));
     let words = ["cluster", "maintain", "-f", "-n", "node2.t", "--", &command];
@@ -117,7 +120,8 @@ fn an_abort_brings_the_guests_back() {
 #[test]
 fn an_upgrade_restarts_each_daemon_with_the_installed_program_while_a_job_runs() {
     let mut cluster = with_guests(Cluster::of_voters(3));
-    let (installed, new) = (cluster.place.join("gantry"), cluster.place.join("new"));
+    let installed = cluster.place.join("gantry");
+    let new = cluster.place.join("new");
     std::fs::copy(GANTRY, &installed).expect("copied");
     for node in 1..=3 {
         cluster.stop(node);

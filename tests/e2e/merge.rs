@@ -13,7 +13,8 @@ struct Two {
 
 impl Two {
     fn new() -> Self {
-        let (new, old) = (Cluster::of_one(), Cluster::named("east", 3, 4));
+        let new = Cluster::of_one();
+        let old = Cluster::named("east", 3, 4);
         for node in &old.nodes {
             let both = format!("{}\n{}\n", path(&old.disks()), path(&new.disks()));
             std::fs::write(node.state_dir.join("file-storage-paths"), both).expect("written");
@@ -28,7 +29,8 @@ impl Two {
     }
 
     fn merge(&self, options: &str) -> Finished {
-        let (dir, address) = (path(&self.certificate), &self.old.node(1).address);
+        let dir = path(&self.certificate);
+        let address = &self.old.node(1).address;
         let line = format!(
             "cluster merge -f --shutdown-timeout 0 --other-endpoint {address} {options} {dir}"
         );
@@ -104,8 +106,8 @@ fn a_merge_continues_after_a_node_was_down() {
 fn a_conflict_that_arises_during_the_shutdown_leaves_the_old_cluster_in_service() {
     let two = Two::new();
     add(&two.old, "-n east1.t web1.t");
-    let (hook, new) =
-        (two.old.node(1).state_dir.join("hooks/instance-stop-pre.d/add"), two.new.node(1));
+    let hook = two.old.node(1).state_dir.join("hooks/instance-stop-pre.d/add");
+    let new = two.new.node(1);
     let program = env!("CARGO_BIN_EXE_gantry");
     let add = "instance add -H fake --no-nics -o noop -t diskless -n node1.t web1.t";
     crate::tools::script(&hook, &format!("{program} {add} --state-dir {}", path(&new.state_dir)));

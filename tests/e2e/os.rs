@@ -262,7 +262,8 @@ fn an_image_with_a_password_in_its_url_is_refused() {
 #[test]
 fn an_instance_like_one_from_a_file_gets_that_file() {
     let cluster = Cluster::of_one();
-    let (dir, state_dir) = (cluster.place.join("images"), &cluster.node(1).state_dir);
+    let dir = cluster.place.join("images");
+    let state_dir = &cluster.node(1).state_dir;
     let image = dir.join("base.raw");
     std::fs::create_dir_all(&dir).expect("made");
     let data = [0x55, 0xaa].repeat(2048);

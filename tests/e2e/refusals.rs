@@ -22,7 +22,8 @@ fn an_expired_token_is_refused_as_that() {
 #[test]
 fn a_used_token_is_refused_as_that() {
     let mut cluster = Cluster::of_one();
-    let (second, third) = (cluster.add_place_for_node(), cluster.add_place_for_node());
+    let second = cluster.add_place_for_node();
+    let third = cluster.add_place_for_node();
     let token = cluster.token_for(second);
     cluster.join(second, &token).success();
     let refused = cluster.join(third, &token);

@@ -41,10 +41,12 @@ pub(crate) fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
 
 #[test]
 fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
-    let (cluster, other) = (with_instance(1), Cluster::of(2));
+    let cluster = with_instance(1);
+    let other = Cluster::of(2);
     let versions = ["first", "second"].map(|text| back_up(&cluster, text));
     add_repository(&other, "old", &cluster.place.join("main"));
-    let (restore, ids) = ("backup restore -t file -n node2.t --no-start", listed(&other, "id"));
+    let restore = "backup restore -t file -n node2.t --no-start";
+    let ids = listed(&other, "id");
     run(&other, &format!("{restore} --from web1.t --backup {} web2.t", ids[0])).success();
     run(&other, &format!("{restore} web1.t")).success();
     assert!(["web2.t", "web1.t"].map(|name| content(&other, name)) == versions);

@@ -58,11 +58,14 @@ fn signal(cluster: &Cluster, node: usize, signal: Signal) {
 fn take_over(cluster: &mut Cluster, trouble: Trouble) -> (Duration, BTreeSet<u64>) {
     let old = cluster.agreed_master([1, 2]);
     let stay = cluster.all_but(old);
-    let (ends, acks) = (AtomicBool::new(false), Acks::default());
+    let ends = AtomicBool::new(false);
+    let acks = Acks::default();
     let n_acks = || acks.lock().expect("no panic").len();
     let cut = std::thread::scope(|scope| {
         for at in &stay[..CLIENTS] {
-            let (cluster, ends, acks) = (&*cluster, &ends, &acks);
+            let cluster = &*cluster;
+            let ends = &ends;
+            let acks = &acks;
             scope.spawn(move || submit(cluster, *at, ends, acks));
         }
         let until = |what: &str, n: usize| {
@@ -112,7 +115,9 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
     let numbers = |cluster: &Cluster| -> BTreeSet<u64> {
         cluster.jobs().into_iter().map(|(job, _)| job).collect()
     };
-    let (before, mut told, mut gaps) = (numbers(&cluster), BTreeSet::new(), Vec::new());
+    let before = numbers(&cluster);
+    let mut told = BTreeSet::new();
+    let mut gaps = Vec::new();
     for trouble in [Trouble::Killed, Trouble::Stopped, Trouble::CutOff] {
         let mut own: Vec<Duration> = Vec::new();
         for _ in 0..n_each {
@@ -121,7 +126,8 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
             told.extend(jobs);
         }
         own.sort_unstable();
-        let (median, worst) = (own[own.len() / 2], own[own.len() - 1]);
+        let median = own[own.len() / 2];
+        let worst = own[own.len() - 1];
         say(&format!("master {trouble:?}, {n_each} times: median {median:?}, at most {worst:?}"));
         gaps.extend(own);
     }
@@ -131,10 +137,12 @@ fn no_takeover_loses_a_job_or_touches_a_guest() {
     });
     let after: BTreeSet<u64> = jobs.into_iter().map(|(job, _)| job).collect();
     let done = &after - &before;
-    let (n_lost, n_repeated) = ((&told - &done).len(), (&done - &told).len());
+    let n_lost = (&told - &done).len();
+    let n_repeated = (&done - &told).len();
     let n_touched = guests.iter().zip(HOMES).filter(|(g, n)| cluster.one_qemu(*n) != **g).count();
     gaps.sort_unstable();
-    let (median, p99) = (gaps[gaps.len() / 2], gaps[(gaps.len() * 99).div_ceil(100) - 1]);
+    let median = gaps[gaps.len() / 2];
+    let p99 = gaps[(gaps.len() * 99).div_ceil(100) - 1];
     say(&format!(
         "{} takeovers: median {median:?}, p99 {p99:?}; {} jobs acknowledged, {n_lost} lost, \
          {n_repeated} repeated; {n_touched} guests touched",

@@ -295,7 +295,8 @@ impl Trouble {
     /// It may be no candidate, or not be fit: then it is refused. Sometimes it does not lead for
     /// long, and what it has told the nodes without a log comes when another one leads.
     fn hand_over(&mut self, to: MachineNumber) {
-        let (client, heir) = (self.administrator.clone(), self.cluster.node(to));
+        let client = self.administrator.clone();
+        let heir = self.cluster.node(to);
         let mut next = None;
         if self.dice.hits(500) {
             next = self.dice.one_of(&self.machines).map(|next| self.cluster.node(next));

@@ -100,7 +100,8 @@ impl Runner {
 
     /// Runs the seeds until one of them is said to be the last.
     fn run(&self, last: impl Fn(Option<Guard>, &sim::Outcome) -> bool + Sync) {
-        let (next, ended) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let next = AtomicUsize::new(0);
+        let ended = AtomicBool::new(false);
         let work = || {
             while self.until.is_none_or(|until| Instant::now() < until) {
                 let at = next.fetch_add(1, Ordering::Relaxed);

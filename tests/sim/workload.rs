@@ -173,7 +173,8 @@ impl Worker {
 
     async fn work_on_own(&mut self) {
         let at = self.dice.below(OWN);
-        let (name, known) = (format!("own{}-{at}", self.number), self.own[at]);
+        let name = format!("own{}-{at}", self.number);
+        let known = self.own[at];
         let operation = Operation::draw(&mut self.dice, known);
         let places = self.places();
         let op = operation.opcode(&name, places, &mut self.dice);

@@ -148,14 +148,17 @@ impl SimClient {
     /// When it cannot be followed.
     pub async fn wait(&self, job: JobId) -> JobEnd {
         let mut watch = self.client.watch(job);
-        let (mut log, mut waited_for) = (Vec::new(), BTreeSet::new());
+        let mut log = Vec::new();
+        let mut waited_for = BTreeSet::new();
         loop {
             let change = watch.next(WAIT_MAX).await.expect("the job can be followed");
             let change = change.expect("a job that goes on has a next change");
             log.extend(change.log);
             waited_for.extend(change.waits_for.map(|reason| reason.to_string()));
             if change.status.is_final() {
-                let (status, fault, results) = (change.status, change.fault, change.results);
+                let status = change.status;
+                let fault = change.fault;
+                let results = change.results;
                 return JobEnd { job, status, fault, results, log, waited_for };
             }
         }

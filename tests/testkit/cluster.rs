@@ -106,7 +106,8 @@ impl SimCluster {
     }
 
     async fn make_first(&mut self) {
-        let (seed, number) = (self.around.seed, MachineNumber(1));
+        let seed = self.around.seed;
+        let number = MachineNumber(1);
         let node = NodeUuid(derived_uuid(seed, "node", 1));
         let name = node_name(number);
         let mut first = Machine::new(number, node, name.clone(), node, &self.around);
@@ -431,7 +432,8 @@ impl SimCluster {
     #[must_use]
     pub fn client_as(&self, role: Role, door: MachineNumber) -> SimClient {
         let number = self.next_client.fetch_add(1, Ordering::Relaxed);
-        let (around, door) = (&self.around, self.machine(door).id());
+        let around = &self.around;
+        let door = self.machine(door).id();
         let acknowledged = self.acknowledged.clone();
         SimClient::enter(&around.network, (around.seed, number), role, door, acknowledged)
     }

@@ -35,7 +35,8 @@ pub(crate) struct Monitor(Arc<Mutex<Seen>>);
 impl Monitor {
     /// Looks at every state of this store until told to stop or the store has ended.
     pub(crate) fn follow(&self, store: &Store) -> JoinHandle<()> {
-        let (monitor, store) = (self.clone(), store.clone());
+        let monitor = self.clone();
+        let store = store.clone();
         let mut revision = store.revision_watch();
         tokio::task::spawn_local(async move {
             loop {

@@ -83,7 +83,8 @@ pub fn shutdown(name: &str) -> InstanceShutdown {
 #[must_use]
 pub fn reboot(name: &str, reboot_type: RebootType) -> InstanceReboot {
     let instance_name = instance_name(name);
-    let (shutdown_timeout, ignore_secondaries) = (SHUTDOWN_TIMEOUT.into(), false);
+    let shutdown_timeout = SHUTDOWN_TIMEOUT.into();
+    let ignore_secondaries = false;
     InstanceReboot { instance_name, reboot_type, shutdown_timeout, ignore_secondaries }
 }
 

@@ -67,7 +67,8 @@ fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<Op
 /// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
 /// is a violation.
 fn finish_growth(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> Option<OpCode> {
-    let (disk, grow) = (instance.disks.first()?, ops::grow(instance.name.as_str()));
+    let disk = instance.disks.first()?;
+    let grow = ops::grow(instance.name.as_str());
     let is_short = disks.iter().any(|found| found.disk == disk.uuid && found.size < disk.size);
     (is_short && has_failed(state, &grow.clone().into()))
         .then(|| InstanceGrowDisk { amount: disk.size, absolute: true, ..grow }.into())
@@ -89,7 +90,8 @@ impl SimCluster {
     pub async fn clear_up(&self) -> Vec<String> {
         let running = self.guests().running().await.expect("a world in memory");
         let disks = self.disks().disks().await.expect("a world in memory");
-        let (world, state) = (Worlds { running, disks }, self.state());
+        let world = Worlds { running, disks };
+        let state = self.state();
         let mut wrong = Vec::new();
         for instance in state.instances.values() {
             for op in remedies(&state, instance, &world) {

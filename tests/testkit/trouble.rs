@@ -46,7 +46,8 @@ impl SimCluster {
     /// # Panics
     /// When it has no power.
     pub fn freeze_after(&self, machine: MachineNumber, after: Duration) -> JoinHandle<()> {
-        let (network, id) = (self.around.network.clone(), self.machine(machine).id());
+        let network = self.around.network.clone();
+        let id = self.machine(machine).id();
         let running = self.machine(machine).running.as_ref().expect("it was started");
         let sim = running.power.sim.clone();
         tokio::spawn(async move {

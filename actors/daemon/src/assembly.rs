@@ -382,7 +382,8 @@ impl Leader {
 
     async fn begin(&self) -> Option<Master> {
         self.router.set_master(Some(self.config.node));
-        let (system, store) = (self.system.clone(), self.store.clone());
+        let system = self.system.clone();
+        let store = self.store.clone();
         match Master::start(system, store, self.config.clone()).await {
             Ok(master) => Some(master),
             Err(error) => {

@@ -45,7 +45,9 @@ pub fn hypervisors(
 
 /// Those whose disks are outside the nodes.
 fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
-    let (runner, pool, own) = (Arc::new(RealRunner), Arc::new(Pool), state_dir.path());
+    let runner = Arc::new(RealRunner);
+    let pool = Arc::new(Pool);
+    let own = state_dir.path();
     let providers = match own == Path::new(DEFAULT_STATE_DIR) {
         true => EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec(),
         false => vec![own.join("extstorage")],

@@ -342,7 +342,8 @@ impl Certificates {
             keys.sign(state, Role::Candidate, self.node, &key.request().map_err(failed)?).map_err(
                 |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error),
             )?;
-        let (credentials, dir) = (key.certified(chain).map_err(failed)?, self.dir.clone());
+        let credentials = key.certified(chain).map_err(failed)?;
+        let dir = self.dir.clone();
         let _changing = self.changing.lock().await;
         self.on_disk(attempted, move || dir.save_credentials(&credentials)).await?;
         self.put_into_link().await?;
@@ -381,7 +382,8 @@ impl Certificates {
 
     /// Whether that was another bundle than the one stored.
     async fn store_trust(&self, bundle: String) -> Result<bool, Fault> {
-        let (dir, cluster) = (self.dir.clone(), self.cluster);
+        let dir = self.dir.clone();
+        let cluster = self.cluster;
         self.on_disk("store the cluster's authorities", move || {
             let trust = Trust::from_pem(cluster, &bundle)?;
             if dir.load_trust(cluster)?.as_ref() == Some(&trust) {
@@ -498,7 +500,8 @@ mod tests {
 
     #[tokio::test]
     async fn entries_from_before_the_own_certificate_do_not_change_the_authorities() {
-        let (temporary, cluster) = (tempfile::tempdir().expect("made"), LinkCluster(Uuid::nil()));
+        let temporary = tempfile::tempdir().expect("made");
+        let cluster = LinkCluster(Uuid::nil());
         let dir = crate::StateDir::new(temporary.path().join("n1")).identity().expect("made");
         let [old, new] = [(); 2].map(|()| CertificateAuthority::create(cluster, 0).expect("made"));
         let new = new.at_revision(10);

@@ -176,7 +176,8 @@ fn whole(fault: Fault) -> Fault {
 /// same request again makes no second node. If none answers, it fails as the first did, which was
 /// the master when the token was made.
 async fn ask_doors(link: &QuicLink, doors: &[Door], body: &Bytes) -> Result<Bytes, DaemonError> {
-    let (until, reach_until) = (Instant::now() + ADMISSION, Instant::now() + REACH);
+    let until = Instant::now() + ADMISSION;
+    let reach_until = Instant::now() + REACH;
     let mut failure = None;
     let mut next = doors.iter().collect::<VecDeque<_>>();
     while let Some(door) = next.pop_front() {

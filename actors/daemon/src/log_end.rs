@@ -115,7 +115,8 @@ async fn until_it_ends(
     change: watch::Sender<bool>,
     broken: watch::Sender<bool>,
 ) {
-    let (reserve, begun) = (Reserve::beside(&state_dir.log()), Instant::now());
+    let reserve = Reserve::beside(&state_dir.log());
+    let begun = Instant::now();
     let reason = tokio::select! {
         biased;
         end = store.ended() => match end {
@@ -173,7 +174,8 @@ async fn keep_reserve(reserve: &Reserve) {
         match on_disk(move || room.keep()).await {
             Ok(()) => is_said = false,
             Err(error) if !is_said => {
-                let (dir, error) = (reserve.file.display(), ErrorChain(&error));
+                let dir = reserve.file.display();
+                let error = ErrorChain(&error);
                 tracing::warn!(%dir, %error, "the disk of the log is almost full: free some space");
                 is_said = true;
             }

@@ -86,7 +86,9 @@ impl NodeMembership {
         }
         self.certificates.know(master, &address).await;
         if (file.master, &file.master_address, &file.distrust) != (master, &address, &distrust) {
-            (file.master, file.master_address, file.distrust) = (master, address, distrust);
+            file.master = master;
+            file.master_address = address;
+            file.distrust = distrust;
             self.state_dir.save_node(&file).map_err(failed)?;
             self.distrust.send_replace(file.distrust.clone());
             // Whoever holds the log knows it from there, and may know more.
@@ -117,7 +119,8 @@ impl NodeMembership {
             Err(fault) => return Err(fault),
         }
         if file.holds_log != hold_log {
-            (file.holds_log, file.log_in_use) = (hold_log, false);
+            file.holds_log = hold_log;
+            file.log_in_use = false;
             self.state_dir.save_node(&file).map_err(failed)?;
         }
         tracing::info!(hold_log, "this node's role has changed; restarting its actors");

@@ -134,7 +134,8 @@ pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let parts = |dir, in_use| {
         LogParts::real(dir, in_use).store_config(file.node, &platform, Arc::new(Alone))
     };
-    let (old, new) = (parts(state_dir.log(), true), parts(state_dir.log_in_making(), false));
+    let old = parts(state_dir.log(), true);
+    let new = parts(state_dir.log_in_making(), false);
     state_dir.clear_log_in_making()?;
     kept.begin_anew(&new, None).map_err(DaemonError::part("begin a new log"))?;
     copy_history(&old, &new).map_err(DaemonError::part("copy the history"))?;

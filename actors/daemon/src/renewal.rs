@@ -135,7 +135,8 @@ async fn expires(renewer: &dyn Renewer, platform: &Platform) {
 }
 
 fn complain(fault: &Fault, remaining: Duration) {
-    let (fault, days) = (fault.one_line(), remaining.as_secs() / (24 * 3600));
+    let fault = fault.one_line();
+    let days = remaining.as_secs() / (24 * 3600);
     if remaining.is_zero() {
         tracing::error!(fault, "the certificate of this node has expired and cannot be renewed");
     } else if remaining < EXPIRY_WARNING {

@@ -38,8 +38,10 @@ impl ClusterRouter {
         master: NodeUuid,
         distrust: watch::Receiver<Distrust>,
     ) -> Arc<Self> {
-        let (master, moves) = (RwLock::new(Some(master)), Arc::default());
-        let (link, reached) = (OnceLock::new(), RwLock::default());
+        let master = RwLock::new(Some(master));
+        let moves = Arc::default();
+        let link = OnceLock::new();
+        let reached = RwLock::default();
         Arc::new(Self { this, store, master, distrust, moves, link, reached })
     }
 
@@ -63,7 +65,8 @@ impl ClusterRouter {
         }
         let state = store.snapshot();
         let names: Vec<String> = silent.into_iter().map(|node| state.name_of_node(node)).collect();
-        let (names, n_voters) = (names.join(", "), voters.len());
+        let names = names.join(", ");
+        let n_voters = voters.len();
         if n_voters == 1 {
             return format!("no connection to {names}, the only voting node");
         }
@@ -169,7 +172,8 @@ impl Router for ClusterRouter {
         if path.kind() == "raft" {
             return from.role;
         }
-        let (node, state) = (NodeUuid::from(from.node), store.snapshot());
+        let node = NodeUuid::from(from.node);
+        let state = store.snapshot();
         let is_revoked = is_revoked(&state.trust.revoked, from);
         if !matches!(from.role, Role::Candidate | Role::Node) {
             return if is_revoked { Role::Joiner } else { from.role };

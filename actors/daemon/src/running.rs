@@ -139,7 +139,9 @@ impl Begun {
         assembly.connect(link.clone());
         let keeping = keep_certificates(certificates, keyring, assembly, &link, platform);
         let bound = reached_at(link.local_addr(), &file).await?;
-        let (node, cluster, listens) = (&file.name, &file.cluster_name, link.local_addr());
+        let node = &file.name;
+        let cluster = &file.cluster_name;
+        let listens = link.local_addr();
         tracing::info!(%node, %cluster, address = %bound, %listens, "node is up");
         // The endpoint file promises answers, which need a master.
         until_known(assembly).await;
@@ -514,7 +516,8 @@ async fn start_link(
         match lookup(&file.master_address).await {
             Ok(master) => link.know(file.master.into(), vec![master]),
             Err(error) => {
-                let (address, error) = (&file.master_address, ErrorChain(&error));
+                let address = &file.master_address;
+                let error = ErrorChain(&error);
                 tracing::warn!(address, %error, "cannot find the master; waiting for it to call");
             }
         }
@@ -552,7 +555,8 @@ async fn lookup(address: &str) -> Result<SocketAddr, DaemonError> {
 fn check_memory(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError> {
     state_dir.finish_recovery()?;
     if file.journal_in_use && !state_dir.has_journal() {
-        let (node, journal) = (file.name.clone(), state_dir.journal());
+        let node = file.name.clone();
+        let journal = state_dir.journal();
         return Err(DaemonError::JournalLost { node, journal });
     }
     if !file.holds_log || !file.log_in_use || state_dir.has_log() {
@@ -581,7 +585,8 @@ fn load_keys(
         state_dir.put_log_away()?;
         return Ok(None);
     }
-    let (cluster, dir) = (LinkCluster(file.cluster.0), state_dir.identity()?);
+    let cluster = LinkCluster(file.cluster.0);
+    let dir = state_dir.identity()?;
     let keyring = Keyring::open(cluster, dir, platform.clone());
     Ok(Some(Arc::new(keyring.map_err(|source| state_dir.identity_error(source))?)))
 }

@@ -336,7 +336,8 @@ impl StateDir {
     /// # Errors
     /// When it cannot be moved.
     pub fn forget_node(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
-        let (from, aside) = (self.node_file(), self.aside(cluster)?);
+        let from = self.node_file();
+        let aside = self.aside(cluster)?;
         if !from.exists() {
             return Ok(());
         }
@@ -390,7 +391,8 @@ impl StateDir {
                 || ["run", "lock", gantry_client::SERVING_FILE].contains(&name)
         };
         for name in self.entries()?.into_iter().filter(|name| !stays(name)) {
-            let (from, to) = (self.0.join(&name), aside.join(&name));
+            let from = self.0.join(&name);
+            let to = aside.join(&name);
             if !from.exists() {
                 continue;
             }
@@ -410,7 +412,8 @@ impl StateDir {
     /// # Errors
     /// When a file cannot be moved or removed.
     pub fn put_log_away(&self) -> Result<(), StateDirError> {
-        let (log, aside) = (self.log(), self.0.join("log-of-before"));
+        let log = self.log();
+        let aside = self.0.join("log-of-before");
         if !log.exists() {
             return Ok(());
         }
@@ -464,7 +467,8 @@ impl StateDir {
     /// # Errors
     /// When it cannot be moved.
     pub fn put_journal_away(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
-        let (from, to) = (self.journal(), self.aside(cluster)?.join(gantry_node::JOURNAL_FILE));
+        let from = self.journal();
+        let to = self.aside(cluster)?.join(gantry_node::JOURNAL_FILE);
         if !from.exists() {
             return Ok(());
         }
@@ -529,7 +533,8 @@ impl StateDir {
     /// # Errors
     /// When it cannot be renamed.
     pub fn log_is_made(&self) -> Result<(), StateDirError> {
-        let (made, whole) = (self.log_in_making(), self.0.join(RECOVERED_LOG));
+        let made = self.log_in_making();
+        let whole = self.0.join(RECOVERED_LOG);
         durable::rename(&made, &whole).map_err(|source| self.failed("rename", &made, source))
     }
 
@@ -539,7 +544,8 @@ impl StateDir {
     /// # Errors
     /// When a directory cannot be moved.
     pub fn finish_recovery(&self) -> Result<Option<PathBuf>, StateDirError> {
-        let (recovered, log) = (self.0.join(RECOVERED_LOG), self.log());
+        let recovered = self.0.join(RECOVERED_LOG);
+        let log = self.log();
         if !recovered.exists() {
             return Ok(None);
         }

@@ -40,7 +40,8 @@ impl Promises {
         let mut promises = Self::default();
         for instance in state.instances.values().filter(|one| is_wanted(one.primary)) {
             if instance.admin_state == AdminState::Up {
-                let (least, most) = (least(state, instance), may_use(state, instance));
+                let least = least(state, instance);
+                let most = may_use(state, instance);
                 let promise = Promise { instance: instance.uuid, least, most };
                 promises.0.entry(instance.primary).or_default().push(promise);
             }
@@ -148,12 +149,14 @@ mod tests {
         let mut log = Log::new();
         for number in 1..=4 {
             let mut one = instance(number);
-            (one.beparams.minmem, one.beparams.maxmem) = (Some(700), Some(1_000));
+            one.beparams.minmem = Some(700);
+            one.beparams.maxmem = Some(1_000);
             one.admin_state = if up.contains(&number) { AdminState::Up } else { AdminState::Down };
             log.config(vec![ConfigDelta::InstanceAdd(Box::new(one))]);
         }
         let guests = guests.iter().map(|(number, memory)| (instance_id(*number), MiB(*memory)));
-        let (memory_free, memory_guests) = (MiB(memory_free), guests.collect());
+        let memory_free = MiB(memory_free);
+        let memory_guests = guests.collect();
         (log.state, NodeInfo { memory_free, memory_guests, ..NodeInfo::default() })
     }
 

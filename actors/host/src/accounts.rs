@@ -77,7 +77,8 @@ pub fn group_named(name: &str) -> io::Result<Option<u32>> {
 }
 
 fn with_groups(user: User) -> io::Result<Account> {
-    let (uid, gid) = (user.uid.as_raw(), user.gid.as_raw());
+    let uid = user.uid.as_raw();
+    let gid = user.gid.as_raw();
     let name = CString::new(user.name.as_str())?;
     let groups = getgrouplist(&name, Gid::from_raw(gid))?;
     let groups = groups.into_iter().map(Gid::as_raw).collect();

@@ -181,7 +181,8 @@ impl MasterContext {
         + Send
         + 'static,
     ) -> Result<T, Fault> {
-        let (signer, state) = (Arc::clone(&self.config.signer), self.state());
+        let signer = Arc::clone(&self.config.signer);
+        let state = self.state();
         let until = self.system.platform().clock().now() + KEYS_WAIT;
         let work = move || work(signer.as_ref(), &state);
         let path = cluster_path();

@@ -142,7 +142,9 @@ impl JobActor {
         let held = state.locks.get(&self.id).map(|held| held.as_ref().clone()).unwrap_or_default();
         let restored = match &self.side {
             Side::Master { cluster, locks } => {
-                let (id, attempt, held) = (self.id, record.attempt, held.clone());
+                let id = self.id;
+                let attempt = record.attempt;
+                let held = held.clone();
                 self.attempt = attempt;
                 let cluster = cluster.clone();
                 locks.act(move |locks, _| {
@@ -198,7 +200,8 @@ impl JobActor {
     /// The log does not take it. If this leader's reign is over, it will be stopped by the daemon;
     /// if not, the log may take it later.
     fn stranded(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
-        let (trace, fault) = (self.shown(), fault.one_line());
+        let trace = self.shown();
+        let fault = fault.one_line();
         tracing::warn!(job = %self.id, trace, fault, "the log rejected the job");
         ctx.after(RETRY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
     }
@@ -423,7 +426,8 @@ impl JobActor {
 
     fn gather(&mut self, queries: Vec<(NodeUuid, FactQuery)>, ctx: &mut Context<Self>) {
         let Some(request) = self.machine.as_ref().and_then(JobMachine::op) else { return };
-        let (context, op) = (self.context.clone(), request.op.clone());
+        let context = self.context.clone();
+        let op = request.op.clone();
         let is_dry_run = request.common.dry_run;
         let notice = self.name_silent_nodes_later(&queries, ctx);
         let gather = async move {
@@ -454,7 +458,8 @@ impl JobActor {
 
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {
         let context = self.context.clone();
-        let (state, speaker) = (context.state(), call.remarks_on());
+        let state = context.state();
+        let speaker = call.remarks_on();
         let message = CallNode {
             step,
             reign: context.reign,

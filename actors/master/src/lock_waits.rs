@@ -82,7 +82,8 @@ mod tests {
     #[test]
     fn a_wait_counts_in_the_class_that_ends_with_it_or_later() {
         let waits = LockWaits::default();
-        let (ms, s) = (Duration::from_millis, Duration::from_secs);
+        let ms = Duration::from_millis;
+        let s = Duration::from_secs;
         for waited in [Duration::ZERO, ms(1), ms(2), s(10), s(7200)] {
             waits.granted_after(waited);
         }

@@ -105,7 +105,8 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
 
 /// Whether a holder of the log votes, or no further voter is to be expected.
 fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
-    let (state, members) = (context.state(), membership(&context.store.committed_members()));
+    let state = context.state();
+    let members = membership(&context.store.committed_members());
     let reachable = members.learners.iter().filter(|node| context.is_connected((**node).into()));
     let able = members.voters.iter().chain(reachable);
     let (witnesses, candidates): (Vec<&NodeUuid>, Vec<&NodeUuid>) =

@@ -120,7 +120,8 @@ impl Master {
 
 /// The scripts of this machine learn that the master has moved here. Nobody waits for them.
 fn tell_scripts(context: &MasterContext, former: NodeUuid) {
-    let (node, state) = (context.config.node, context.state());
+    let node = context.config.node;
+    let state = context.state();
     let message = MasterHasChanged {
         cluster: master_ip::cluster_name(&state),
         former: state.name_of_node(former),

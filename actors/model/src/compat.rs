@@ -80,7 +80,8 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
     let collectors = |value: fn(crate::config::Collector) -> Value| {
         Value::from_iter(COLLECTORS.map(|name| (name, value(set.collector(name)))))
     };
-    let (version, nic) = (env!("CARGO_PKG_VERSION"), &cluster.nicparams);
+    let version = env!("CARGO_PKG_VERSION");
+    let nic = &cluster.nicparams;
     let of_address = if master.address.starts_with('[') { 6 } else { 4 };
     let all = [
         ("software_version", json!(version)),

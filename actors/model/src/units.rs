@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_time_that_is_far_ahead_was_noted_by_a_wrong_clock_and_has_passed() {
-        let (hour, minute) = (Millis(3_600_000), Millis(60_000));
+        let hour = Millis(3_600_000);
+        let minute = Millis(60_000);
         let now = Timestamp(1_000_000_000_000);
         let at = |millis: u64| Timestamp(now.0 - millis * 1000);
         assert!(at(hour.0).has_passed(hour, now));

@@ -88,8 +88,10 @@ impl NodeSide {
     /// # Errors
     /// When it cannot be used: a node that does not know what it did must not act.
     pub async fn open_journal(system: &System, config: &NodeConfig) -> Result<Journal, StartError> {
-        let (platform, medium) = (system.platform(), config.journal.clone());
-        let (place, until) = (medium.clone(), platform.clock().now() + OPEN_DEADLINE);
+        let platform = system.platform();
+        let medium = config.journal.clone();
+        let place = medium.clone();
+        let until = platform.clock().now() + OPEN_DEADLINE;
         let open = move || Journal::open_on(place);
         let opened =
             platform.blocking(BlockingClass::Disk, "open the journal", "node", until, open);

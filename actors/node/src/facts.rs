@@ -46,7 +46,8 @@ pub(crate) async fn gather(
     let time = deadline.saturating_duration_since(began);
     let until = deadline - WAY_BACK.min(time / 10);
     let answer = |query: FactQuery| {
-        let (task, answering) = (query.task(), answer(Arc::clone(&env), query, Arc::clone(&here)));
+        let task = query.task();
+        let answering = answer(Arc::clone(&env), query, Arc::clone(&here));
         async move {
             let answered = tokio::time::timeout_at(until, answering).await;
             let seconds = began.elapsed().as_secs();
@@ -103,12 +104,14 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
             Ok(look_at_repository(&env, repository, list).await)
         }
         FactQuery::Victims { repository, victims } => {
-            let (victims, keep) = (victims.clone(), repository.keep);
+            let victims = victims.clone();
+            let keep = repository.keep;
             let list = move |it: Archive| it.victims(&victims, keep).map(Fact::Backups);
             Ok(look_at_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {
-            let (instance, id) = (instance.clone(), *id);
+            let instance = instance.clone();
+            let id = *id;
             let find = move |it: Archive| Ok(Fact::Export(Some(Box::new(it.find(&instance, id)?))));
             Ok(look_at_repository(&env, repository, find).await)
         }
@@ -162,7 +165,8 @@ async fn host(name: &str, must_be_free: bool) -> Fact {
 }
 
 async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
-    let (kind, attempted) = (spec.hvparams.kind(), "check whether the guest can migrate");
+    let kind = spec.hvparams.kind();
+    let attempted = "check whether the guest can migrate";
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(kind, attempted));
@@ -220,7 +224,8 @@ async fn can_run(
             None => return Ok(no(missing(disk))),
             // It may be larger: a storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
-                let (found, expected) = (found.size_bytes, disk.size.bytes());
+                let found = found.size_bytes;
+                let expected = disk.size.bytes();
                 let index = disk.index;
                 return Ok(no(format!(
                     "disk {index} has only {found} bytes instead of {expected}"
@@ -247,7 +252,8 @@ fn missing(disk: &Volume) -> String {
 }
 
 async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
-    let (place, images) = (PathBuf::from(path), env.content.images().clone());
+    let place = PathBuf::from(path);
+    let images = env.content.images().clone();
     let look = move || match ImageFile::open(&place, &images) {
         Ok(image) => Fact::Image { size: image.disk_size() },
         Err(error) => no(ErrorChain(&error).to_string()),
@@ -315,7 +321,8 @@ async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
                 }
             }
             Err(error) => {
-                let (template, error) = (storage.template(), ErrorChain(&error));
+                let template = storage.template();
+                let error = ErrorChain(&error);
                 tracing::warn!(%template, %error, "the health of disks could not be checked");
             }
         }

@@ -162,7 +162,8 @@ mod tests {
     #[tokio::test]
     async fn a_script_of_the_operator_is_told_what_ganetis_is_told() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (script, said) = (dir.path().join("master-ip-setup"), dir.path().join("said"));
+        let script = dir.path().join("master-ip-setup");
+        let said = dir.path().join("said");
         let names = "MASTER_NETDEV MASTER_IP MASTER_NETMASK CLUSTER_IP_VERSION";
         let words: Vec<String> = names.split(' ').map(|name| format!("${name}")).collect();
         let text = format!("#!/bin/sh\necho $1 {} >> {}\n", words.join(" "), said.display());

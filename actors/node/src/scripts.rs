@@ -214,7 +214,8 @@ impl Scripts for FakeScripts {
         Box::pin(async move {
             tokio::time::sleep(FAKE_TIME).await;
             let Some(stdout_tail) = fails else { return Ok(Output::default()) };
-            let (status, stderr_tail) = (ExitStatus::Code(1), String::new());
+            let status = ExitStatus::Code(1);
+            let stderr_tail = String::new();
             Err(CommandError::Failed { command_line, status, stdout_tail, stderr_tail })
         })
     }
@@ -298,7 +299,8 @@ mod tests {
     #[test]
     fn a_restricted_command_is_in_its_directory_and_only_its_owner_can_change_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (scripts, own) = (ScriptDirectories::of(dir.path()), dir.path().join(OWN_RESTRICTED));
+        let scripts = ScriptDirectories::of(dir.path());
+        let own = dir.path().join(OWN_RESTRICTED);
         for (name, mode) in [("good", 0o755), ("open", 0o775), ("../outside", 0o755)] {
             put(&own.join(name), mode);
         }

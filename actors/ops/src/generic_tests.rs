@@ -164,9 +164,12 @@ fn locks_are_asked_for_in_the_global_order_stage_by_stage() {
         assert!(all.is_sorted_by(|a, b| a < b), "{}: {all:?}", sample.name);
         assert_eq!(all.first(), Some(&&LockName::bgl()), "{}: L1, L64", sample.name);
         // The table agrees.
-        let (mut table, job, attempt) = (LockTable::default(), JobId(1), JobAttempt(1));
+        let mut table = LockTable::default();
+        let job = JobId(1);
+        let attempt = JobAttempt(1);
         for stage in stages {
-            let (changes, priority) = (stage.changes, 0);
+            let changes = stage.changes;
+            let priority = 0;
             let effects = table.step(LockEvent::Acquire { job, attempt, priority, changes });
             assert!(matches!(effects[..], [LockEffect::Granted { .. }]), "{effects:?}");
         }
@@ -349,7 +352,8 @@ fn an_undo_repeated_changes_nothing_and_neither_does_one_of_nothing() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
             if let Some(undo @ Act::Call { .. }) = &step.undo {
-                let (before, mut tried) = (rig.nodes.clone(), rig.clone());
+                let before = rig.nodes.clone();
+                let mut tried = rig.clone();
                 assert_eq!(tried.act(undo), Ok(()), "{what}: of nothing");
                 assert_eq!(tried.nodes, before, "{what}: of nothing");
                 tried.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
@@ -492,7 +496,8 @@ fn every_sample_arrives_as_it_was_sent() {
 fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
     let mut n_secrets = 0;
     for sample in samples::all() {
-        let (mut rig, steps) = (sample.rig.clone(), all_steps(&sample.op, &plan_of(&sample)));
+        let mut rig = sample.rig.clone();
+        let steps = all_steps(&sample.op, &plan_of(&sample));
         rig.run(sample.op.clone());
         let acts = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
         let changes = sample.rig.state.differences(&rig.state).expect("encodes");

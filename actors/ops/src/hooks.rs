@@ -184,12 +184,14 @@ pub(super) fn as_own_steps(
     facts: &Facts,
 ) -> HookPlan {
     let run = |node: &NodeUuid| {
-        let (when, node_name) = (HookMoment::After, state.nodes.get(node)?.name.clone());
+        let when = HookMoment::After;
+        let node_name = state.nodes.get(node)?.name.clone();
         let scripts = scripts_of(facts, *node, hook.name, when);
         let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIME };
         (!run.scripts.is_empty()).then_some(run)
     };
-    let (mut all, env_after) = (common(op, Some(hook), state), env.clone().named("GANETI_POST_"));
+    let mut all = common(op, Some(hook), state);
+    let env_after = env.clone().named("GANETI_POST_");
     all.extend(env.named("GANETI_"));
     let runs = hook.post.iter().filter_map(run).collect();
     HookPlan { hook: hook.name.to_owned(), env: all, env_after, runs, alone: false }

@@ -69,7 +69,8 @@ pub(super) fn instance_id() -> InstanceUuid {
 }
 
 fn debian() -> OsDefinition {
-    let (name, api_versions) = ("debian".into(), vec![10]);
+    let name = "debian".into();
+    let api_versions = vec![10];
     OsDefinition { name, api_versions, trusted: true, ..OsDefinition::default() }
 }
 
@@ -392,7 +393,8 @@ impl Rig {
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
             FactQuery::Mirror(disk) => Fact::Mirror(self.mirror(node, disk.uuid)),
             FactQuery::DiskRoom(disk) => {
-                let (size, free) = (self.nodes.size(node, disk), self.storage_free);
+                let size = self.nodes.size(node, disk);
+                let free = self.storage_free;
                 Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use, has_fraction: false })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),

@@ -158,7 +158,8 @@ pub(super) fn with_mirrored_down() -> Rig {
 }
 
 pub(super) fn remove() -> InstanceRemove {
-    let (shutdown_timeout, ignore_failures) = (SHUTDOWN_TIMEOUT, false);
+    let shutdown_timeout = SHUTDOWN_TIMEOUT;
+    let ignore_failures = false;
     InstanceRemove { instance_name: web1(), shutdown_timeout, ignore_failures, serial: None }
 }
 
@@ -207,7 +208,8 @@ pub(super) fn shutdown() -> InstanceShutdown {
 }
 
 pub(super) fn reboot(reboot_type: RebootType) -> InstanceReboot {
-    let (shutdown_timeout, ignore_secondaries) = (SHUTDOWN_TIMEOUT, false);
+    let shutdown_timeout = SHUTDOWN_TIMEOUT;
+    let ignore_secondaries = false;
     InstanceReboot { instance_name: web1(), reboot_type, shutdown_timeout, ignore_secondaries }
 }
 

@@ -38,10 +38,12 @@ pub(crate) fn made(seed: u64) -> Made {
         })
         .collect();
     // What makes more differ than in most clusters.
-    let (has_planned, has_own_spindles) = (dice.u32(0..4) == 0, dice.u32(0..6) == 0);
+    let has_planned = dice.u32(0..4) == 0;
+    let has_own_spindles = dice.u32(0..6) == 0;
     let mut instances = String::new();
     for number in 0..nodes.len() * dice.usize(2..7) {
-        let (memory, disk) = (1024 << dice.u64(0..3), dice.u64(1..9) * 10_000);
+        let memory = 1024 << dice.u64(0..3);
+        let disk = dice.u64(1..9) * 10_000;
         let mut order: Vec<usize> = (0..nodes.len()).collect();
         dice.shuffle(&mut order);
         let has_room = |&at: &usize| nodes[at].used_mib + memory <= nodes[at].memory_mib / 2;
@@ -70,10 +72,12 @@ pub(crate) fn made(seed: u64) -> Made {
     let mut text = "default|g|preferred||\n\n".to_owned();
     for (at, node) in nodes.iter().enumerate() {
         let Node { memory_mib, used_mib, disk_mib, used_disk_mib, is_offline } = node;
-        let (free, free_disk) = (memory_mib - used_mib, disk_mib - used_disk_mib);
+        let free = memory_mib - used_mib;
+        let free_disk = disk_mib - used_disk_mib;
         let offline = if *is_offline { "Y" } else { "N" };
         let own_spindles = if has_own_spindles { "Y|20" } else { "N|0" };
-        let (rack, release) = (at % 3, at % 2);
+        let rack = at % 3;
+        let release = at % 2;
         let _infallible = writeln!(
             text,
             "n{at}|{memory_mib}|1024|{free}|{disk_mib}|{free_disk}|16|{offline}|g|40|rack:{rack},\

@@ -128,7 +128,8 @@ impl Leaving {
         let mut taken = Taken::new();
         let here = cluster.capacity(node);
         for &instance in &self.mirrored {
-            let (demand, place) = (cluster.demand(instance), layout.place(instance));
+            let demand = cluster.demand(instance);
+            let place = layout.place(instance);
             let other = place.secondary?;
             let capacity = cluster.capacity(other);
             // Disks stay where they are, so they only have to be possible.
@@ -177,10 +178,12 @@ impl Leaving {
             demand if demand.is_local => demand.disk_mib,
             _ => 0,
         };
-        let (memory, disk) = (placed().map(memory).sum::<i64>(), placed().map(disk).sum::<i64>());
+        let memory = placed().map(memory).sum::<i64>();
+        let disk = placed().map(disk).sum::<i64>();
         let group = cluster.capacity(node).group;
         scope.iter().any(|&other| {
-            let (capacity, load) = (cluster.capacity(other), layout.load(other));
+            let capacity = cluster.capacity(other);
+            let load = layout.load(other);
             let taken = taken.iter().find(|(taker, _)| *taker == other).map_or(0, |taken| taken.1);
             let allows = |&instance: &InstanceIdx| cluster.check_policy(instance, other).is_ok();
             other != node

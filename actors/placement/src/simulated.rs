@@ -71,7 +71,8 @@ pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
             Some(&"True") => true,
             Some(text) => return Err(wrong("exclusive storage", text)),
         };
-        let (disk, memory) = (size("disk size", disk)?, size("memory size", memory)?);
+        let disk = size("disk size", disk)?;
+        let memory = size("memory size", memory)?;
         let node = Node {
             total_memory_mib: crate::cluster::fraction(memory),
             free_memory_mib: memory,

@@ -132,7 +132,9 @@ fn beginning<'a>(tags: &'a [String], prefixes: &[String]) -> impl Iterator<Item 
 /// How many numbers two ordered lists have in common.
 #[must_use]
 pub(crate) fn n_common(a: &[u32], b: &[u32]) -> i64 {
-    let (mut a, mut b, mut n) = (a.iter().peekable(), b.iter().peekable(), 0);
+    let mut a = a.iter().peekable();
+    let mut b = b.iter().peekable();
+    let mut n = 0;
     while let (Some(first), Some(second)) = (a.peek(), b.peek()) {
         match first.cmp(second) {
             std::cmp::Ordering::Less => drop(a.next()),

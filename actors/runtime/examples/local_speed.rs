@@ -85,7 +85,8 @@ async fn actix_round(plain: &actix::Addr<PlainSum>) -> [f64; 2] {
 }
 
 async fn our_round(ours: &LocalRef<Sum>) -> [f64; 2] {
-    let (to, patience) = (ours.to::<Add>(), Duration::from_secs(10));
+    let to = ours.to::<Add>();
+    let patience = Duration::from_secs(10);
     let tell = timed(TELLS, async {
         for n in 0..TELLS {
             to.tell(Add(n)).expect("room");

@@ -34,7 +34,8 @@ impl Handler<Greet> for Greeter {
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it shows, and starts itself")]
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (args, patience) = (env::args().skip(1).collect::<Vec<_>>(), Duration::from_secs(20));
+    let args = env::args().skip(1).collect::<Vec<_>>();
+    let patience = Duration::from_secs(20);
     let scratch = env::temp_dir().join(format!("gantry-two-processes-{}", process::id()));
     let dir = args.first().map_or(scratch, Into::into);
     let (this, other) = if args.is_empty() { (1, 2) } else { (2, 1) };

@@ -228,13 +228,16 @@ impl<A: Actor> Mailbox<A> {
         &self,
         letter: Box<L>,
     ) -> Result<(), (Refusal, Box<L>)> {
-        let (bytes, limits) = (letter.cost_bytes(), self.facts.limits);
+        let bytes = letter.cost_bytes();
+        let limits = self.facts.limits;
         let bytes_max = limits.bytes.min(LETTER_BYTES_MAX);
         if bytes > bytes_max {
             return Err((Refusal::TooLarge { bytes, bytes_max }, letter));
         }
-        let (cost, cost_bytes) = (bytes as u64, bytes as u32);
-        let (name, has_deadline) = (letter.name(), letter.has_deadline());
+        let cost = bytes as u64;
+        let cost_bytes = bytes as u32;
+        let name = letter.name();
+        let has_deadline = letter.has_deadline();
         let mut queue = self.lock();
         if let Some(why) = &queue.closed {
             return Err((Refusal::Stopped(why.clone()), letter));

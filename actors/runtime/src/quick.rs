@@ -59,7 +59,8 @@ impl QuickNode {
     /// When threads, files or sockets are refused.
     pub fn start(dir: &Path, n: u64) -> Result<Self, QuickError> {
         let platform = Platform::real(RealConfig::default()).map_err(QuickError::Platform)?;
-        let (node, boot) = (Self::node_id(n), BootId(platform.random_uuid()));
+        let node = Self::node_id(n);
+        let boot = BootId(platform.random_uuid());
         let system = System::new(platform.clone(), SystemConfig { node, boot });
         let now_unix_s = platform.clock().wall().as_secs();
         let failed = |source| QuickError::Identity { dir: dir.to_owned(), source };

@@ -81,7 +81,8 @@ mod tests {
     fn what_goes_in_first_comes_out_first_over_all_segments() {
         const N: usize = 10 * SEGMENT + 3;
         let mut queue = Segments::new();
-        let (mut next_in, mut next_out) = (0, 0);
+        let mut next_in = 0;
+        let mut next_out = 0;
         // Three in, two out, so that heads and tails fall anywhere in a segment.
         while next_in < N {
             for _ in 0..3 {

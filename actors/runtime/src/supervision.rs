@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn one_failure_too_many_in_the_window_is_given_up() {
-        let (mut history, start) = (RestartHistory::default(), Instant::now());
+        let mut history = RestartHistory::default();
+        let start = Instant::now();
         assert_eq!(history.fail(start, &rules()), Verdict::Restart(SECOND));
         assert_eq!(history.fail(start + SECOND, &rules()), Verdict::Restart(2 * SECOND));
         assert_eq!(history.fail(start + 9 * SECOND, &rules()), Verdict::GiveUp);
@@ -144,7 +145,8 @@ mod tests {
 
     #[test]
     fn failures_outside_the_window_are_forgotten() {
-        let (mut history, start) = (RestartHistory::default(), Instant::now());
+        let mut history = RestartHistory::default();
+        let start = Instant::now();
         for turn in 0..5 {
             let verdict = history.fail(start + turn * 10 * SECOND, &rules());
             assert_eq!(verdict, Verdict::Restart(SECOND));

@@ -57,7 +57,8 @@ fn a_timer_fires_unless_its_handle_is_dropped() {
         let to = diary.clone();
         probe
             .act(move |_, ctx| {
-                let (kept, dropped) = (to.clone(), to);
+                let kept = to.clone();
+                let dropped = to;
                 ctx.after(SECOND, move |_, _| write(&kept, "detached")).detach();
                 drop(ctx.after(SECOND, move |_, _| write(&dropped, "dropped")));
             })

@@ -18,7 +18,8 @@ use crate::rig::*;
 /// Starts node `n` of three in its boot number `boot`, with a probe.
 fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, diary: &Diary) -> System {
     let platform = Platform::simulated(seed * 100 + n * 10 + boot);
-    let (node, boot) = (node_id(u128::from(n)), BootId(Uuid::from_u128(u128::from(boot))));
+    let node = node_id(u128::from(n));
+    let boot = BootId(Uuid::from_u128(u128::from(boot)));
     let system = System::new(platform, SystemConfig { node, boot });
     let link = net.start(node, Role::Candidate, boot, system.inbound());
     for other in (1..=3).map(node_id).filter(|other| *other != node) {
@@ -51,7 +52,8 @@ async fn talk(system: System, diary: Diary, start: Instant) {
         } else {
             format!("{:?}", system.remote::<Note>(to, at).ask(note("x"), SECOND / 2).await)
         };
-        let (us, node) = (start.elapsed().as_micros(), system.node());
+        let us = start.elapsed().as_micros();
+        let node = system.node();
         write(&diary, format!("{us} {node} to {to}: {outcome}"));
     }
 }
@@ -61,7 +63,8 @@ async fn talk(system: System, diary: Diary, start: Instant) {
 fn run(seed: u64) -> (Vec<String>, Vec<TraceEvent>) {
     simulate(async move {
         let begun = Instant::now();
-        let (net, diary) = (SimNetwork::new(seed, rough()), Diary::default());
+        let net = SimNetwork::new(seed, rough());
+        let diary = Diary::default();
         let mut nodes: Vec<_> = (1..=3).map(|n| start(&net, seed, n, 1, &diary)).collect();
         let talks: Vec<_> = nodes
             .iter()
@@ -104,7 +107,8 @@ impl Router for Third {
 #[test]
 fn watchers_hear_of_a_crash_by_silence_and_of_the_return_for_sure() {
     simulate(async {
-        let (net, diary) = (SimNetwork::new(1, SimConfig::default()), Diary::default());
+        let net = SimNetwork::new(1, SimConfig::default());
+        let diary = Diary::default();
         let one = start(&net, 1, 1, 1, &diary);
         let three = start(&net, 1, 3, 1, &diary);
         one.stop_and_wait(path("/probe/1"), SECOND).await;
@@ -156,7 +160,8 @@ fn bulk_data_goes_beside_the_messages_with_a_typed_header() {
     simulate(async {
         let net = SimNetwork::new(7, SimConfig::default());
         let diary = Diary::default();
-        let (one, two) = (start(&net, 7, 1, 1, &diary), start(&net, 7, 2, 1, &diary));
+        let one = start(&net, 7, 1, 1, &diary);
+        let two = start(&net, 7, 2, 1, &diary);
         let (taken, mut streams) = tokio::sync::mpsc::unbounded_channel();
         let check = |_: &Peer, name: &String| match name.as_str() {
             "disk0" => Ok(()),

@@ -10,8 +10,10 @@ use gantry_wire::{AskError, NotDelivered};
 use crate::rig::*;
 
 fn virtual_probes(system: &System, idle: Duration) -> (Diary, Arc<AtomicUsize>) {
-    let (diary, activations) = (Diary::default(), Arc::new(AtomicUsize::new(0)));
-    let (to, count) = (diary.clone(), activations.clone());
+    let diary = Diary::default();
+    let activations = Arc::new(AtomicUsize::new(0));
+    let to = diary.clone();
+    let count = activations.clone();
     system.set_activator("probe", move |system, path| {
         if path.as_str() == "/probe/elsewhere" {
             return Err(NotDelivered::Moved("to another node".into()));

@@ -34,8 +34,8 @@ fn a_crashed_node_does_nothing_more() {
 fn a_crashed_node_does_not_even_say_that_it_crashed() {
     simulate(async {
         let net = Loopback::default();
-        let (one, two) =
-            (system_on(Platform::simulated(1), 1), system_on(Platform::simulated(2), 2));
+        let one = system_on(Platform::simulated(1), 1);
+        let two = system_on(Platform::simulated(2), 2);
         net.join(&one, Role::Candidate);
         net.join(&two, Role::Candidate);
         let (_probe, _) = probe(&one, "/probe/1", SpawnOptions::default());
@@ -66,9 +66,10 @@ fn a_paused_node_goes_on_where_it_was() {
 #[test]
 fn a_clock_jump_moves_the_wall_clock_of_one_node_only() {
     simulate(async {
-        let (one, two) =
-            (system_on(Platform::simulated(1), 1), system_on(Platform::simulated(2), 2));
-        let (before, monotonic) = (one.platform().clock().wall_us(), one.platform().clock().now());
+        let one = system_on(Platform::simulated(1), 1);
+        let two = system_on(Platform::simulated(2), 2);
+        let before = one.platform().clock().wall_us();
+        let monotonic = one.platform().clock().now();
         assert_eq!(before, two.platform().clock().wall_us());
         one.platform().sim_node().expect("simulated").jump_clock(-5_000_000);
         tokio::time::sleep(SECOND).await;

@@ -303,7 +303,8 @@ impl Link for LoopbackLink {
     fn forget(&self, _node: NodeId) {}
 
     fn tell(&self, to: NodeId, envelope: Envelope) -> Result<(), NotDelivered> {
-        let (inbound, peer) = (self.net.inbound(to)?, self.peer.clone());
+        let inbound = self.net.inbound(to)?;
+        let peer = self.peer.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(HALF_TRIP).await;
             let _outcome = inbound.tell(&peer, envelope);
@@ -312,7 +313,8 @@ impl Link for LoopbackLink {
     }
 
     fn ask(&self, to: NodeId, envelope: Envelope) -> BoxFuture<'static, Result<Bytes, AskError>> {
-        let (inbound, peer) = (self.net.inbound(to), self.peer.clone());
+        let inbound = self.net.inbound(to);
+        let peer = self.peer.clone();
         Box::pin(async move {
             let inbound = inbound?;
             let wait = Duration::from_millis(u64::from(envelope.deadline_ms));

@@ -84,7 +84,8 @@ fn futures_of_a_failed_run_die_with_it() {
         let to = diary.clone();
         probe
             .act(move |_, ctx| {
-                let (then, timer) = (to.clone(), to);
+                let then = to.clone();
+                let timer = to;
                 let sleep = tokio::time::sleep(SECOND / 2);
                 ctx.spawn_then(sleep, move |_, (), _| write(&then, "then"));
                 ctx.after(SECOND / 2, move |_, _| write(&timer, "timer")).detach();
@@ -108,7 +109,8 @@ impl Actor for Unborn {
 }
 
 fn unborn(system: &System, supervision: Supervision, until: usize) -> (Diary, Instant) {
-    let (diary, start) = (Diary::default(), Instant::now());
+    let diary = Diary::default();
+    let start = Instant::now();
     let to = diary.clone();
     let make = move || {
         write(&to, format!("{}", start.elapsed().as_millis()));

@@ -137,13 +137,16 @@ async fn a_full_pool_refuses_and_a_late_place_is_not_taken() {
     let class = BlockingClass::Quick;
     let until = |wait| platform.clock().now() + wait;
     let run = |until| {
-        let (platform, wait) = (platform.clone(), wait.clone());
+        let platform = platform.clone();
+        let wait = wait.clone();
         tokio::spawn(async move {
             let work = move || wait.lock().expect("lock").recv_timeout(PATIENCE).is_ok();
             platform.blocking(class, "wait", "/test", until, work).await
         })
     };
-    let (mut at_work, mut refused, mut late) = (Vec::new(), 0, 0);
+    let mut at_work = Vec::new();
+    let mut refused = 0;
+    let mut late = 0;
     for _ in 0..4 {
         at_work.push(run(until(PATIENCE)));
     }

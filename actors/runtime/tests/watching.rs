@@ -27,7 +27,8 @@ fn broken(text: &str) -> Break {
 /// A network of two; node 2 believes that everything lives on node 1.
 fn two() -> (Loopback, System, System) {
     let net = Loopback::default();
-    let (one, two) = (system_on(Platform::simulated(1), 1), system_on(Platform::simulated(2), 2));
+    let one = system_on(Platform::simulated(1), 1);
+    let two = system_on(Platform::simulated(2), 2);
     net.join(&one, Role::Candidate);
     net.join(&two, Role::Candidate);
     two.set_router(Arc::new(Always(node_id(1))));

@@ -70,7 +70,8 @@ impl CertificateSigner for SimAuthority {
         let Some(signing) = &state.trust.signing else {
             return Err(SignError { reason: "the cluster has no authority".into() });
         };
-        let (by, role) = (signing.fingerprint.as_bytes(), role.as_str().as_bytes());
+        let by = signing.fingerprint.as_bytes();
+        let role = role.as_str().as_bytes();
         Ok(vec![digest(&[by, role, id.as_bytes(), csr_der])])
     }
 

@@ -81,7 +81,8 @@ impl CrashSchedule {
             return None;
         }
         armed.fired = true;
-        let (plan, power) = (armed.plan, armed.power.clone());
+        let plan = armed.plan;
+        let power = armed.power.clone();
         drop(slot);
         power.cut();
         Some(plan)

@@ -63,7 +63,8 @@ impl Surroundings {
     #[must_use]
     pub fn new(seed: u64, pool: u32, config: SimConfig) -> Self {
         let schedule = CrashSchedule::default();
-        let (guests, disks) = (FakeWorld::in_memory(), FakeStore::in_memory());
+        let guests = FakeWorld::in_memory();
+        let disks = FakeStore::in_memory();
         let at_guests = schedule.clone();
         guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
             at_guests.at_effect(&effect, point)
@@ -72,8 +73,10 @@ impl Surroundings {
         disks.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
             at_disks.at_effect(&effect, point)
         })));
-        let (network, begun) = (SimNetwork::new(seed, config), Instant::now());
-        let (management, addresses) = (Management::new(&guests, &disks), Addresses::default());
+        let network = SimNetwork::new(seed, config);
+        let begun = Instant::now();
+        let management = Management::new(&guests, &disks);
+        let addresses = Addresses::default();
         Self { seed, pool, begun, network, guests, disks, management, addresses, schedule }
     }
 }

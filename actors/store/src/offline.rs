@@ -128,7 +128,8 @@ impl KeptLog {
         match version.ok_or_else(|| corrupt("it is not a saved state"))? {
             DOCUMENT_VERSION => {}
             found => {
-                let (file, known) = ("the saved state", DOCUMENT_VERSION);
+                let file = "the saved state";
+                let known = DOCUMENT_VERSION;
                 return Err(DiskError::UnknownVersion { file, found, known });
             }
         }
@@ -178,7 +179,8 @@ impl KeptLog {
         config: &StoreConfig,
         address: Option<String>,
     ) -> Result<(), BeginError> {
-        let (node, now) = (config.node, (config.clock)());
+        let node = config.node;
+        let now = (config.clock)();
         let by_time = next_generation(self.state.generation, now) * ENTRIES_PER_SECOND;
         let index = by_time.max(self.last.0 + ENTRIES_SKIPPED);
         let last = LogIdForm { term: self.term + 1, index };
@@ -236,7 +238,8 @@ fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
         let records = files.log.file().read(next..next + READ_AT_ONCE)?;
         let Some(end) = records.last().map(|record| record.id.index + 1) else { break };
         for record in records {
-            (kept.last, kept.term) = (Revision(record.id.index), record.id.term);
+            kept.last = Revision(record.id.index);
+            kept.term = record.id.term;
             match record.payload {
                 PayloadForm::Blank => {}
                 PayloadForm::Membership(members) => {
@@ -270,7 +273,8 @@ pub fn copy_history(from: &StoreConfig, to: &StoreConfig) -> Result<(), OpenErro
         let opened = disk.open_history();
         opened.map_err(|e| on_disk(config, DiskError::io("open", "the history", e)))
     };
-    let (old, new) = (open(from)?, open(to)?);
+    let old = open(from)?;
+    let new = open(to)?;
     let copy = |name: &str, len: u64| {
         let mut bytes = vec![0; usize::try_from(len).map_err(std::io::Error::other)?];
         old.read(name, 0, &mut bytes)?;

@@ -119,7 +119,8 @@ fn miscounted(command: &Command, args: &[OsString], error: &Error) -> String {
 /// How many arguments the command takes, as Ganeti says it. That both too few and too many are
 /// possible only where the number is fixed is true of every command.
 fn expected(command: &Command) -> String {
-    let (mut least, mut most) = (0_usize, Some(0_usize));
+    let mut least = 0_usize;
+    let mut most = Some(0_usize);
     for arg in command.get_positionals() {
         least += usize::from(arg.is_required_set());
         let several = matches!(arg.get_action(), ArgAction::Append);

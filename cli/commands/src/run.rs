@@ -32,7 +32,8 @@ pub async fn run(
         Err(no_command) => return print_no_command(io, no_command),
     };
     let Invocation { globals, command, name } = invocation;
-    let (is_daemon, is_logged) = (command.is_daemon(), command.is_logged());
+    let is_daemon = command.is_daemon();
+    let is_logged = command.is_logged();
     if globals.debug > 0 && !is_daemon {
         (io.start_logging)(globals.debug);
     }

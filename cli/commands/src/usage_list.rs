@@ -24,10 +24,12 @@ pub(crate) fn usage_list(command: &Command) -> String {
     );
     for below in shown {
         let about = below.get_about().map(ToString::to_string).unwrap_or_default();
-        let (mut name, mut mark) = (below.get_name(), '-');
+        let mut name = below.get_name();
+        let mut mark = '-';
         for line in wrapped(&about, LINE_CHARS - 3 - width) {
             text.push_str(&format!(" {name:<width$} {mark} {line}\n"));
-            (name, mark) = ("", ' ');
+            name = "";
+            mark = ' ';
         }
     }
     text.push('\n');

@@ -150,7 +150,8 @@ impl<'a> Context<'a> {
                  for good, see `gantry state recover --help`."
             ));
         }));
-        let (daemon, trace) = (client.describe(), client.trace());
+        let daemon = client.describe();
+        let trace = client.trace();
         tracing::debug!(%trace, %daemon, noun = self.noun, verb = self.verb, "connected");
         Ok(self.client.insert(client).clone())
     }

@@ -87,7 +87,8 @@ mod tests {
         let path = state_dir.command_log();
         open(&path).and_then(|file| file.set_len(COMMAND_LOG_BYTES_MAX)).expect("made");
         // Two commands that both found it full.
-        let (one, other) = (open(&path).expect("open"), open(&path).expect("open"));
+        let one = open(&path).expect("open");
+        let other = open(&path).expect("open");
         rotated(one, &path).and_then(|mut file| file.write_all(b"a\n")).expect("moved");
         rotated(other, &path).and_then(|mut file| file.write_all(b"b\n")).expect("left");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), "a\nb\n");

@@ -60,7 +60,8 @@ impl Export for Disk {
 }
 
 fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> MachineError {
-    let (kind, message) = (MachineErrorKind::Failed, "read from the backup".to_owned());
+    let kind = MachineErrorKind::Failed;
+    let message = "read from the backup".to_owned();
     MachineError { kind, message, source: Some(error.into()), hints: Vec::new() }
 }
 
@@ -113,7 +114,8 @@ fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Com
 /// Only ends when it fails. A thread ends with its connection.
 async fn accept((listener, disk): (UnixListener, Disk)) -> io::Result<()> {
     loop {
-        let (stream, disk) = (listener.accept().await?.0.into_std()?, disk.clone());
+        let stream = listener.accept().await?.0.into_std()?;
+        let disk = disk.clone();
         stream.set_nonblocking(false)?;
         std::thread::Builder::new().spawn(move || nbd::serve(stream, &disk, || ()))?;
     }
@@ -122,7 +124,8 @@ async fn accept((listener, disk): (UnixListener, Disk)) -> io::Result<()> {
 pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>), MachineError> {
     let archive = Archive::open(&args.repository).map_err(failed)?;
     let reader = Reader::new(archive, &args.instance, args.id).map_err(failed)?;
-    let (id, lengths) = (reader.id(), reader.lengths());
+    let id = reader.id();
+    let lengths = reader.lengths();
     if lengths.is_empty() {
         return Err(failed(format!("backup {id} has no disks")));
     }

@@ -64,7 +64,8 @@ impl Tools for LocalMachine {
     fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let state_dir = std::path::absolute(&state_dir).unwrap_or(state_dir);
-            let (scripts, mut failures) = (ScriptDirectories::of(&state_dir), Vec::new());
+            let scripts = ScriptDirectories::of(&state_dir);
+            let mut failures = Vec::new();
             for script in scripts.find("watcher") {
                 let command = Command::new(&script.path).timeout(HOOKS_TIME.into());
                 if let Err(error) = scripts.run(command).await {

@@ -67,7 +67,8 @@ pub(super) fn move_text(
             (format!("f r:{to} f"), vec![migrate(), replace(&to), migrate()])
         }
         Move::ReplaceBoth(primary, secondary) => {
-            let (primary, secondary) = (node(primary), node(secondary));
+            let primary = node(primary);
+            let secondary = node(secondary);
             let commands = vec![replace(&primary), migrate(), replace(&secondary)];
             (format!("r:{primary} f r:{secondary}"), commands)
         }

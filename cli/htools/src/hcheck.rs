@@ -213,8 +213,8 @@ impl Report {
         for Counted { group, counts, score } in groups {
             let name = &cluster.description.groups[group.at()].name;
             let last = (("SCORE", "Group score"), fixed(*score, 8));
-            let (key, title) =
-                (format!("GROUP_{}", group.0), format!("Statistics for group {name}"));
+            let key = format!("GROUP_{}", group.0);
+            let title = format!("Statistics for group {name}");
             self.print_one(ctx, phase, (&key, &title), counts, last)?;
         }
         let sum = |at: usize| groups.iter().map(|group| group.counts[at]).sum();

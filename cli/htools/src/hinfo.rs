@@ -84,7 +84,8 @@ fn document(cluster: &Cluster, layout: &Layout, balance: &Balance) -> Value {
         json!({"name": group.name, "nodes": nodes.len(), "score": score})
     });
     let node = |node: NodeIdx| {
-        let (capacity, load) = (cluster.capacity(node), layout.load(node));
+        let capacity = cluster.capacity(node);
+        let load = layout.load(node);
         json!({
             "name": cluster.description.node(node).name,
             "offline": capacity.is_offline,
@@ -152,7 +153,8 @@ fn say_groups(
     layout: &Layout,
     verbosity: i32,
 ) -> Result<(), CommandError> {
-    let (mut rows, mut all_happy) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut all_happy = true;
     for (at, group) in cluster.description.groups.iter().enumerate() {
         let nodes = cluster.nodes_of(GroupIdx::of(at));
         if nodes.is_empty() {

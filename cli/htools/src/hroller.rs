@@ -170,7 +170,8 @@ fn describe(found: &[Colouring]) -> String {
     let mut found: Vec<&Colouring> = found.iter().collect();
     // Of equals the last one comes first.
     found.sort_by_key(|colouring| std::cmp::Reverse(colouring.groups.len()));
-    let (mut text, mut before) = (String::new(), None);
+    let mut text = String::new();
+    let mut before = None;
     for Colouring { name, groups } in found.into_iter().rev() {
         let sizes: Vec<String> = groups.iter().map(|group| group.len().to_string()).collect();
         let n = groups.len();

@@ -86,7 +86,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ),
         )?;
     }
-    let (mut written, mut n_failed) = (Vec::new(), 0);
+    let mut written = Vec::new();
+    let mut n_failed = 0;
     if args.clusters.is_empty() {
         let description = super::own::describe(ctx).await?;
         written.push(write(ctx, &args, (LOCAL, width), description, 0)?);

@@ -240,7 +240,8 @@ fn draw(
     cluster: &Cluster,
     [now, tiered, standard]: [&Filled; 3],
 ) -> Result<(), CommandError> {
-    let (n_tiered, n_standard) = (tiered.placed.len(), standard.placed.len());
+    let n_tiered = tiered.placed.len();
+    let n_standard = standard.placed.len();
     let title = format!("Room for {n_tiered} instances in tiers, or {n_standard} standard ones");
     let states = [
         ("now", &now.layout),

@@ -73,12 +73,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         nodes.iter().map(|&node| cluster.description.node(node).name.clone()).collect()
     };
     if verbosity > 1 {
-        let (off, on) = (offline_candidates(&cluster, &layout), online_candidates(&cluster));
+        let off = offline_candidates(&cluster, &layout);
+        let on = online_candidates(&cluster);
         say(ctx, &format!("Offline candidates: {}", names(&off).join(",")))?;
         say(ctx, &format!("Online candidates: {}", names(&on).join(",")))?;
     }
     let std = &cluster.description.policy.std;
-    let (min, target) = (reserve(std, args.minimal_resources), reserve(std, args.target_resources));
+    let min = reserve(std, args.minimal_resources);
+    let target = reserve(std, args.target_resources);
     if !has_reserve(&cluster, &layout, &min) {
         let enough = nodes_to_online(&cluster, &layout, &min);
         let is_enough = enough.is_some();

@@ -88,8 +88,8 @@ impl Picture<'_> {
         let bars_begin = self.bars_begin();
         let bars_end = bars_begin + RESOURCES.len() * (BAR.0 + GAP);
         let moves = if self.steps.is_empty() { 0 } else { MOVES };
-        let (width, height) =
-            (bars_end + moves + MARGIN, HEAD + self.nodes.len() * self.row_height() + MARGIN);
+        let width = bars_end + moves + MARGIN;
+        let height = HEAD + self.nodes.len() * self.row_height() + MARGIN;
         let mut text = format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
              viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
@@ -144,7 +144,8 @@ impl Picture<'_> {
             let left = bars_begin + column * (BAR.0 + GAP);
             for (state, (_, layout)) in self.states.iter().enumerate() {
                 let load = layout.load(node);
-                let (top, part) = (top + state * (BAR.1 + 1), part(capacity, load));
+                let top = top + state * (BAR.1 + 1);
+                let part = part(capacity, load);
                 rectangle(text, (left, top), (length(1.0), BAR.1), "#f0f1f3");
                 if column == 0 {
                     let reserved = load.reserved_memory_mib as f64 / capacity.total_memory_mib;
@@ -162,7 +163,8 @@ impl Picture<'_> {
             let name = &self.cluster.description.instance(step.instance).name;
             let mut curve = |from: NodeIdx, to: NodeIdx, (offset, style): (usize, &str)| {
                 let (Some(&from), Some(&to)) = (rows.get(&from), rows.get(&to)) else { return };
-                let (start, end) = (self.row_middle(from), self.row_middle(to));
+                let start = self.row_middle(from);
+                let end = self.row_middle(to);
                 // Long ways are drawn farther out, so that lines can be told apart.
                 let far = self.nodes.len().max(2) - 1;
                 let bend = left + offset + (MOVES - 40) * from.abs_diff(to) * 4 / 3 / far;
@@ -196,7 +198,8 @@ fn length(part: f64) -> f64 {
 }
 
 fn rectangle(text: &mut String, at: (usize, usize), size: (f64, usize), colour: &str) {
-    let ((left, top), (width, height)) = (at, size);
+    let (left, top) = at;
+    let (width, height) = size;
     let _infallible = writeln!(
         text,
         "<rect x=\"{left}\" y=\"{top}\" width=\"{width:.1}\" height=\"{height}\" \

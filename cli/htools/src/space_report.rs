@@ -204,7 +204,8 @@ impl SpaceReport {
         let end = totals(cluster, &filled.layout);
         let n_placed = filled.placed.len();
         self.keys(ctx, phase("FIN", &end))?;
-        let (n_before, n_after) = (self.start.n_instances, end.n_instances);
+        let n_before = self.start.n_instances;
+        let n_after = end.n_instances;
         let usage = gantry_placement::numbers::ratio(n_before, n_after);
         let reasons = reasons(filled);
         let main = reasons.first().map_or(String::new(), |(reason, _)| reason.to_string());

@@ -134,7 +134,8 @@ fn list(instances: impl Iterator<Item = InstanceIdx>) -> String {
 }
 
 fn cell(cluster: &Cluster, layout: &Layout, node: NodeIdx, field: &str, suffix: &str) -> String {
-    let (described, capacity) = (cluster.description.node(node), cluster.capacity(node));
+    let described = cluster.description.node(node);
+    let capacity = cluster.capacity(node);
     let load = layout.load(node);
     let [cpu, memory, disk, network] = load.utilisation;
     let ratios = load.ratios(capacity);
@@ -196,7 +197,8 @@ pub(super) fn show_instances(
     }
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let row = |&idx: &InstanceIdx| {
-        let (instance, place) = (cluster.description.instance(idx), layout.place(idx));
+        let instance = cluster.description.instance(idx);
+        let place = layout.place(idx);
         let mut row = vec![
             if instance.status.is_running() { "R" } else { " " }.to_owned(),
             instance.name.clone(),

@@ -12,7 +12,9 @@ use crate::contract::capabilities::{DeviceId, NewDevice};
 /// The report follows each change.
 pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Bench) {
     let guest = running(bench).await;
-    let (hv, instance, most) = (bench.hypervisor(), guest.instance(), guest.spec.memory);
+    let hv = bench.hypervisor();
+    let instance = guest.instance();
+    let most = guest.spec.memory;
     let balloon = hv.capabilities().balloon.expect("has a balloon");
     for memory in [MiB(most.0 / 2), MiB(most.0 / 2), most] {
         balloon.set_memory(instance, memory).await.expect("set");
@@ -28,9 +30,11 @@ pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Ben
 /// A repeated change has no further effect, and the other devices stay.
 pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     let instance = running(bench).await.instance();
-    let ((mut other, mut attached), id) = (bench.guest(), Uuid::from_u128(0x407 << 96));
+    let (mut other, mut attached) = bench.guest();
+    let id = Uuid::from_u128(0x407 << 96);
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
-    let (mac, nicparams) = ("aa:00:00:00:04:07".to_owned(), NicOverrides::default());
+    let mac = "aa:00:00:00:04:07".to_owned();
+    let nicparams = NicOverrides::default();
     let nic = Nic { network: None, uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
     let hv = bench.hypervisor();
     let hotplug = hv.capabilities().hotplug.expect("has hotplug");

@@ -65,7 +65,9 @@ fn lxc(name: &str, guest: &Guest) -> Command {
 }
 
 fn config_file(guest: &Guest, params: &LxcParams) -> String {
-    let (spec, dir, cgroup) = (&guest.spec, guest.dir.display(), cgroup_name(guest));
+    let spec = &guest.spec;
+    let dir = guest.dir.display();
+    let cgroup = cgroup_name(guest);
     let mut lines = vec![
         format!("lxc.uts.name = {}", spec.name),
         format!("lxc.rootfs.path = dir:{dir}/root"),
@@ -240,7 +242,8 @@ impl Log {
     async fn pass_on(&mut self, hub: &ConsoleHub) {
         let offset = self.offset;
         let read = on_path("read", self.path.clone(), move |path| {
-            let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+            let mut file = std::fs::File::open(path)?;
+            let mut bytes = Vec::new();
             // LXC empties it when it is full.
             let offset = if file.metadata()?.len() < offset { 0 } else { offset };
             file.seek(SeekFrom::Start(offset))?;

@@ -72,7 +72,8 @@ pub(super) async fn create(guest: &Guest, more: Vec<String>) -> Result<(), HvErr
         std::fs::create_dir_all(dir.join("root"))
     })
     .await?;
-    let (entrance, memory) = (entrance(guest), guest.memory.bytes().to_string());
+    let entrance = entrance(guest);
+    let memory = guest.memory.bytes().to_string();
     let cpu = format!("{} {CPU_PERIOD}", u64::from(guest.spec.vcpus) * CPU_PERIOD);
     on_cgroup("create", cgroup(guest), move |cgroup| {
         entrance.create(&[&CONTROLLERS.map(str::to_owned)[..], &more].concat())?;
@@ -93,7 +94,8 @@ pub(super) async fn launch(
     guest: &Guest,
     program: Command,
 ) -> Result<(), HvError> {
-    let (disk, path) = (&guest.spec.disks[0], &guest.disks[0]);
+    let disk = &guest.spec.disks[0];
+    let path = &guest.disks[0];
     // As the daemon's child a guest would inherit the system call filters of its unit.
     let command = match config.runner.has_path(Path::new("/run/systemd/system")) {
         true => Command::new("/usr/bin/systemd-run").args([
@@ -147,7 +149,9 @@ pub(super) async fn start_failed(guest: &Guest, why: &str) -> HvError {
 
 /// Kills all processes, and waits until the disk is free for the next user.
 pub(super) async fn destroy(guest: &Guest) -> Result<(), HvError> {
-    let (name, disk, mark) = (&guest.spec.name, &guest.disks[0], guest.dir.join(MOUNTED));
+    let name = &guest.spec.name;
+    let disk = &guest.disks[0];
+    let mark = guest.dir.join(MOUNTED);
     let is_gone =
         || on_cgroup("remove", cgroup(guest), |it| Ok(it.kill_and_remove()?.then_some(())));
     let why = format!("processes of instance {name} are still there after they were killed");

@@ -58,7 +58,8 @@ impl FakeHypervisor {
 
     /// Asks the world, and begins to watch what is found.
     pub(super) async fn look(&self, instance: InstanceUuid) -> Result<Here, HvError> {
-        let (node, watch) = (self.node.clone(), Arc::clone(&self.watch));
+        let node = self.node.clone();
+        let watch = Arc::clone(&self.watch);
         let here = self
             .world
             .work(move |view| {
@@ -108,7 +109,8 @@ impl FakeHypervisor {
     ) -> Result<Started, HvError> {
         check(spec)?;
         check_disks(spec, disks)?;
-        let (instance, asked) = (spec.instance, spec.epoch);
+        let instance = spec.instance;
+        let asked = spec.epoch;
         let here = self.look(instance).await?;
         match (&here.guest, here.end) {
             (Some(guest), _) if guest.spec.epoch != asked => {
@@ -137,7 +139,8 @@ impl FakeHypervisor {
     }
 
     async fn create(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        let (instance, spec) = (spec.instance, spec.clone());
+        let instance = spec.instance;
+        let spec = spec.clone();
         let watch = Arc::clone(&self.watch);
         self.effect(FakeEffect::Create, instance, move |view, node| {
             view.create(node, &spec)?;
@@ -207,7 +210,8 @@ impl FakeHypervisor {
     }
 
     async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
-        let (instance, asked) = (start.spec.instance, start.spec.epoch);
+        let instance = start.spec.instance;
+        let asked = start.spec.epoch;
         let done = |notes| Recovery::Done(CallOutcome::with_notes(notes));
         let here = self.look(instance).await?;
         Ok(match (here.guest, here.end) {

@@ -21,7 +21,8 @@ impl FakeHypervisor {
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
         check(spec)?;
         check_disks(spec, disks)?;
-        let (instance, asked) = (spec.instance, spec.epoch);
+        let instance = spec.instance;
+        let asked = spec.epoch;
         let here = self.look(instance).await?;
         match (&here.guest, here.end) {
             (Some(guest), _) if guest.spec.epoch != asked => {
@@ -34,7 +35,8 @@ impl FakeHypervisor {
             (Some(_), _) => return Ok(Endpoint::SharedWorld),
             (None, _) => {}
         }
-        let (spec, watch) = (spec.clone(), Arc::clone(&self.watch));
+        let spec = spec.clone();
+        let watch = Arc::clone(&self.watch);
         self.effect(FakeEffect::Accept, instance, move |view, node| {
             view.accept(node, &spec)?;
             watch.attach(instance);
@@ -172,7 +174,8 @@ impl LiveMigration for FakeHypervisor {
 impl View<'_, '_> {
     /// Makes a guest that waits for its memory. The world lets it happen also where it must not.
     fn accept(&mut self, node: &str, spec: &GuestSpec) -> io::Result<()> {
-        let (instance, epoch) = (spec.instance, spec.epoch);
+        let instance = spec.instance;
+        let epoch = spec.epoch;
         for other in self.nodes_with(instance)? {
             let there = self.guest(&other, instance)?.map(|guest| guest.spec.epoch);
             if there.is_some_and(|there| there >= epoch) {
@@ -220,7 +223,9 @@ impl View<'_, '_> {
             }
         }
         self.change(node, instance, |guest| {
-            (guest.incoming, guest.moved, guest.began) = (false, false, true);
+            guest.incoming = false;
+            guest.moved = false;
+            guest.began = true;
         })?;
         if guest.began {
             // The same run goes on, unless a later one has begun elsewhere.

@@ -16,7 +16,8 @@ impl DiskResize for FakeHypervisor {
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
-            let (instance, disk) = (disk.instance, disk.uuid);
+            let instance = disk.instance;
+            let disk = disk.uuid;
             let guest = self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })?;
             let known = guest.spec.disks.iter().find(|known| known.uuid == disk);
             let seen_bytes = known.ok_or(HvError::NoSuchDisk { instance, disk })?.size.bytes();

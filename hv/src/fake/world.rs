@@ -264,7 +264,8 @@ impl FakeWorld {
         let mut consoles = self.inner.consoles.lock().unwrap_or_else(PoisonError::into_inner);
         let hub = consoles.entry((node.to_owned(), instance)).or_insert_with(|| {
             // Weak, or the world would hold itself.
-            let (world, node) = (Arc::downgrade(&self.inner), node.to_owned());
+            let world = Arc::downgrade(&self.inner);
+            let node = node.to_owned();
             ConsoleHub::with_handler(Arc::new(move |keys: &[u8]| {
                 if let Some(inner) = world.upgrade() {
                     FakeWorld { inner }.press_keys(&node, instance, keys);
@@ -443,7 +444,8 @@ impl View<'_, '_> {
         let begun_name = format!("begun.{instance}");
         let before: Option<Begun> = self.get(&begun_name)?;
         if let Some(before) = before.as_ref().filter(|before| before.epoch >= epoch) {
-            let (old_node, old_epoch) = (&before.node, before.epoch);
+            let old_node = &before.node;
+            let old_epoch = before.epoch;
             self.violate(&format!(
                 "guest {instance} began epoch {epoch} on {node} after epoch {old_epoch} on \
                  {old_node}"
@@ -464,7 +466,8 @@ impl View<'_, '_> {
     ) -> io::Result<()> {
         let newest: Option<Begun> = self.get(&format!("begun.{instance}"))?;
         if let Some(newest) = newest.filter(|newest| newest.epoch > epoch) {
-            let (other, later) = (newest.node, newest.epoch);
+            let other = newest.node;
+            let later = newest.epoch;
             self.violate(&format!(
                 "guest {instance} goes on with epoch {epoch} on {node} after epoch {later} on \
                  {other}"
@@ -537,7 +540,8 @@ impl View<'_, '_> {
         shutdown: Option<Shutdown>,
     ) -> io::Result<()> {
         let Some(guest) = self.guest(node, instance)? else { return Ok(()) };
-        let (epoch, executed) = (guest.spec.epoch, guest.began);
+        let epoch = guest.spec.epoch;
+        let executed = guest.began;
         let watcher = self.world.watcher(node);
         let told = watcher.as_ref().is_some_and(|watch| watch.is_attached(instance));
         self.put(&end_name(node, instance), &FakeEnd { epoch, executed, told })?;

@@ -242,7 +242,8 @@ mod tests {
         let path = directory.path().join("qga");
         let listener = UnixListener::bind(&path).expect("listens");
         tokio::spawn(async move {
-            let (mut stream, mut line) = (BufReader::new(listener.accept().await?.0), Vec::new());
+            let mut stream = BufReader::new(listener.accept().await?.0);
+            let mut line = Vec::new();
             stream.read_until(b'\n', &mut line).await?;
             let id = serde_json::from_slice::<Value>(&line[1..])?["arguments"]["id"].take();
             stream.write_all(b"{\"return\": 2}\n{\"ret\xff").await?;

@@ -121,8 +121,10 @@ impl KvmHypervisor {
         let (events, _) = broadcast::channel(EVENTS_KEPT);
         let slots = Mutex::new(BTreeMap::new());
         let probed = AsyncMutex::new(BTreeMap::new());
-        let (version, good_machines) = (AsyncMutex::default(), AsyncMutex::default());
-        let (reserved_uids, found_at_work) = (Reserved::default(), OnceCell::new());
+        let version = AsyncMutex::default();
+        let good_machines = AsyncMutex::default();
+        let reserved_uids = Reserved::default();
+        let found_at_work = OnceCell::new();
         Self { config, events, slots, reserved_uids, probed, version, good_machines, found_at_work }
     }
 

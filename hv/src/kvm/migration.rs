@@ -93,8 +93,11 @@ impl KvmHypervisor {
         let VersionTriple { major, minor, micro } = attached.execute(QueryVersion).await?.qemu;
         let version = format!("{major}.{minor}.{micro}");
         let spec = &attached.record().spec;
-        let (fits, places, dimms) = (fitting(&version), spec.places.clone(), spec.dimms.clone());
-        let (machine, cpu_level) = (machine.map(str::to_owned), spec.cpu_level);
+        let fits = fitting(&version);
+        let places = spec.places.clone();
+        let dimms = spec.dimms.clone();
+        let machine = machine.map(str::to_owned);
+        let cpu_level = spec.cpu_level;
         let Some(report) = self.report(attached).await? else { return Ok(None) };
         Ok(Some(MovableGuest {
             report,
@@ -110,12 +113,14 @@ impl KvmHypervisor {
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
         let prepared = self.prepare(spec, disks).await?;
-        let (dir, instance) = (self.dir(spec.instance), spec.instance);
+        let dir = self.dir(spec.instance);
+        let instance = spec.instance;
         let endpoint = Endpoint::Socket(dir.incoming());
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         if let Some(running) = self.current(&dir, &mut slot).await? {
-            let (asked, running) = (spec.epoch, running.record().spec.epoch);
+            let asked = spec.epoch;
+            let running = running.record().spec.epoch;
             if asked != running {
                 return Err(HvError::OtherEpochRuns { instance, asked, running });
             }
@@ -230,14 +235,16 @@ impl KvmHypervisor {
     /// Waits until the guest is stopped and everything was written.
     async fn until_sent(&self, departure: &mut Departure) -> Result<(), HvError> {
         let instance = departure.instance;
-        let (mut last, mut moved_at) = (Progress::default(), Instant::now());
+        let mut last = Progress::default();
+        let mut moved_at = Instant::now();
         loop {
             // A QEMU that does not answer makes no progress, so the same limits apply.
             let looked = self.migration_of(instance).await?;
             if let Some((info, _)) = &looked {
                 // Also of one that is over before it was looked at the first time.
                 if info.progress() != last {
-                    (last, moved_at) = (info.progress(), Instant::now());
+                    last = info.progress();
+                    moved_at = Instant::now();
                     let is_behind = departure.limits.post_copy
                         && departure.patience.left() != Left::GivenUp
                         && info.status == MigrationStatus::Active
@@ -351,7 +358,8 @@ impl KvmHypervisor {
     }
 
     async fn let_execute(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
-        let (dir, slot) = (self.dir(instance), self.slot(instance));
+        let dir = self.dir(instance);
+        let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let Some(attached) = self.current(&dir, &mut slot).await? else {
             return self.has_executed(&dir, epoch).await;
@@ -419,7 +427,8 @@ impl KvmHypervisor {
             MigrationIntent::Accept(accept) => accept.spec.instance,
             MigrationIntent::Migrate(migrate) => migrate.instance,
         };
-        let (dir, slot) = (self.dir(instance), self.slot(instance));
+        let dir = self.dir(instance);
+        let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let here = self.current(&dir, &mut slot).await?;
         let accept = match (intent, here) {
@@ -483,7 +492,8 @@ async fn switch_over(attached: &Attached) -> Result<(), HvError> {
 /// Waits until QEMU has the memory of the guest.
 pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
     let instance = attached.instance();
-    let (changed, begun) = (attached.migration(), Instant::now());
+    let changed = attached.migration();
+    let begun = Instant::now();
     loop {
         let info = attached.execute(QueryStatus).await?;
         if info.status != RunState::Inmigrate {

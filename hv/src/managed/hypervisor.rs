@@ -83,7 +83,8 @@ impl Managed {
 
     async fn list_guests(&self) -> Result<Listing, HvError> {
         let instances = self.core.instances().await?;
-        let (guests, mut listing) = (self.core.guests(), Listing::default());
+        let guests = self.core.guests();
+        let mut listing = Listing::default();
         let mut seen = BTreeMap::new();
         if !guests.is_empty() {
             match self.core.driver.observe(&guests).await {
@@ -126,7 +127,8 @@ impl Managed {
     }
 
     async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
-        let (instance, epoch) = (start.spec.instance, start.spec.epoch);
+        let instance = start.spec.instance;
+        let epoch = start.spec.epoch;
         let (mut locked, found) = self.core.lock(instance).await?;
         let Some((guest, seen)) = found else {
             let ended = record::read_end(&self.core.dir(instance)).await?;
@@ -286,7 +288,8 @@ impl GraphicalConsole for Managed {
         Box::pin(async move {
             let (_locked, found) = self.core.lock(instance).await?;
             let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
-            let (hvparams, port) = (guest.spec.hvparams.clone(), guest.spec.network_port);
+            let hvparams = guest.spec.hvparams.clone();
+            let port = guest.spec.network_port;
             let is_private =
                 matches!(&hvparams, HvParams::XenHvm(params) if params.vnc_bind_address.is_empty());
             let private_socket = is_private.then(|| guest.display_socket());

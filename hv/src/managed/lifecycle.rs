@@ -135,7 +135,8 @@ impl Core {
     ) -> Result<(Locked, Found), HvError> {
         self.load().await?;
         let live = Arc::clone(&self.slots().entry(instance).or_default().live);
-        let (core, live) = (Arc::clone(self), live.lock_owned().await);
+        let core = Arc::clone(self);
+        let live = live.lock_owned().await;
         let mut locked = Locked { core, instance, live, has_no_record: false };
         let found = locked.settle().await?;
         Ok((locked, found))
@@ -278,7 +279,8 @@ impl Core {
     pub(super) async fn ask(&self, guest: &Guest, patience: &mut Patience) {
         let asking = async {
             if let Err(error) = self.driver.ask_to_stop(guest).await {
-                let (instance, error) = (&guest.spec.name, ErrorChain(&error));
+                let instance = &guest.spec.name;
+                let error = ErrorChain(&error);
                 tracing::warn!(%instance, %error, "could not ask a guest to shut down");
             }
         };
@@ -311,7 +313,8 @@ async fn watch(core: Weak<Core>) {
                 Phase::Arriving => true,
                 _ => matches!(seen, Seen::Running | Seen::Paused | Seen::Suspended),
             };
-            let (core, instance) = (Arc::clone(&core), guest.instance());
+            let core = Arc::clone(&core);
+            let instance = guest.instance();
             let is_free =
                 || core.slots().get(&instance).is_some_and(|it| it.live.try_lock().is_ok());
             if !is_steady && is_free() {
@@ -457,7 +460,8 @@ impl Locked {
         match self.core.driver.attach(guest, Arc::clone(&hub)).await {
             Ok(pump) => drop(pump.map(|pump| self.live.pump.spawn(pump))),
             Err(error) => {
-                let (instance, error) = (&guest.spec.name, ErrorChain(&error));
+                let instance = &guest.spec.name;
+                let error = ErrorChain(&error);
                 tracing::warn!(%instance, %error, "could not connect to the console of a guest");
             }
         }
@@ -517,7 +521,8 @@ impl Locked {
 
     /// Writes the first record of a guest, unless a newer one has been here.
     pub(super) async fn begin(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
-        let (instance, asked) = (self.instance, guest.spec.epoch);
+        let instance = self.instance;
+        let asked = guest.spec.epoch;
         if let Some(ended) = record::read_end(&guest.dir).await?.filter(|it| it.epoch > asked) {
             return Err(HvError::StaleEpoch { instance, asked, seen: ended.epoch });
         }

@@ -65,7 +65,8 @@ pub(super) struct Arrival {
 
 impl Arrival {
     fn begin(driver: Arc<dyn Driver>, guest: Arc<Guest>, listener: UnixListener) -> Self {
-        let ((tell, stage), mut task) = (watch::channel(Stage::Waiting), JoinSet::new());
+        let (tell, stage) = watch::channel(Stage::Waiting);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let received = async {
                 let path = guest.dir.join(SOCKET);

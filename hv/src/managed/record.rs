@@ -108,7 +108,8 @@ impl Guest {
 
     /// Records that the guest has ended. The driver's logs are kept.
     pub(super) async fn save_end(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
-        let (epoch, executed) = (self.spec.epoch, self.may_have_executed());
+        let epoch = self.spec.epoch;
+        let executed = self.may_have_executed();
         let bytes = serde_json::to_vec(&Ended { epoch, executed, detail: detail.to_owned() });
         on_path("write", self.dir.clone(), move |dir| {
             durable::write(&dir.join(ENDED), &bytes?)?;

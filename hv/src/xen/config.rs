@@ -72,7 +72,8 @@ fn quoted(text: &str) -> String {
 }
 
 pub(super) fn file(plan: &Plan<'_>) -> String {
-    let (spec, mut file) = (plan.spec, File::default());
+    let spec = plan.spec;
+    let mut file = File::default();
     file.text("name", spec.name.as_str());
     file.text("uuid", &spec.instance.to_string());
     file.raw("memory", &plan.memory.0);
@@ -165,7 +166,8 @@ fn disks(plan: &Plan<'_>) -> Vec<String> {
         };
         let prefix = if fits { prefix } else { BlockdevPrefix::Xvd };
         let access = if disk.mode == DiskMode::Ro { "ro" } else { "rw" };
-        let (script, path) = (plan.block_script.display(), path.display());
+        let script = plan.block_script.display();
+        let path = path.display();
         format!("format=raw,vdev={prefix}{letter},access={access},script={script},target={path}")
     });
     let drive = format!("format=raw,vdev=hdc,devtype=cdrom,backendtype=qdisk,target={cdrom}");

@@ -308,7 +308,8 @@ impl Xen {
     }
 
     async fn machine(&self, kernel: &KernelView) -> Result<Resources, HvError> {
-        let (info, domains) = (self.fresh_info().await?, self.domains().await?);
+        let info = self.fresh_info().await?;
+        let domains = self.domains().await?;
         let memory_of =
             |uuid| domains.iter().find(|it| it.uuid == uuid).map_or(0, |it| it.memory.0);
         let memory_guests = kernel.resources().memory_guests;
@@ -332,7 +333,8 @@ impl Xen {
 /// The node's ends of an interface. A route can lead to the last one only, so that is the one which
 /// the guest ends up with.
 fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
-    let (own, emulated) = (format!("vif{domain}.{index}"), format!("vif{domain}.{index}-emu"));
+    let own = format!("vif{domain}.{index}");
+    let emulated = format!("vif{domain}.{index}-emu");
     match &spec.hvparams {
         HvParams::XenHvm(params) if params.disk_type == XenDiskType::Ioemu => vec![own, emulated],
         HvParams::XenHvm(params) if params.emulates_nics() => vec![emulated, own],

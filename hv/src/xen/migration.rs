@@ -108,7 +108,9 @@ async fn carry(
     to: &mut UnixStream,
     tell: impl Fn(u64),
 ) -> Result<(), SendError> {
-    let (mut image, mut piece, mut n_sent) = (Image::default(), vec![0; PIECE_BYTES], 0);
+    let mut image = Image::default();
+    let mut piece = vec![0; PIECE_BYTES];
+    let mut n_sent = 0;
     loop {
         let passing = async {
             let n_bytes = from.read(&mut piece).await.unwrap_or_default();
@@ -204,7 +206,8 @@ impl Mover for Xen {
             }
             // Xen supports the way to its next release, and not the way back.
             let info = self.info().await?;
-            let (major, minor) = (info.number("xen_major")?, info.number("xen_minor")?);
+            let major = info.number("xen_major")?;
+            let minor = info.number("xen_minor")?;
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
             let is_untracked = is_pv(&guest.spec) && !info.can("shadow");
             let why = "this Xen was built without shadow paging, which PV guests need for that and \

@@ -61,7 +61,8 @@ impl Image {
     fn read_header(&mut self) -> Result<(), NotAnImage> {
         let word =
             |bytes: Option<&[u8; 4]>| bytes.map(|it| u32::from_le_bytes(*it)).ok_or(NotAnImage);
-        let (kind, length) = (word(self.header.first_chunk())?, word(self.header.last_chunk())?);
+        let kind = word(self.header.first_chunk())?;
+        let length = word(self.header.last_chunk())?;
         let length = u64::from(length);
         (self.part, self.skip) = match (self.part, kind) {
             (Part::File, _) if !self.header.starts_with(MAGIC) => return Err(NotAnImage),
@@ -86,15 +87,19 @@ mod tests {
         };
         let mut file = MAGIC.to_vec();
         file.resize(FILE_HEADER - 8, 0);
-        let (config, libxc) = (record(0, 5, 5 + 16), record(LIBXC_CONTEXT, 0, 40));
-        let (pages, emulator, end) = (record(1, 4_100, 4_104), record(3, 9, 16), record(END, 0, 0));
+        let config = record(0, 5, 5 + 16);
+        let libxc = record(LIBXC_CONTEXT, 0, 40);
+        let pages = record(1, 4_100, 4_104);
+        let emulator = record(3, 9, 16);
+        let end = record(END, 0, 0);
         [file, config, libxc, pages, end.clone(), emulator, end].concat()
     }
 
     #[test]
     fn the_last_byte_is_the_end_however_the_stream_is_cut() {
         for size in [1, 3, 8, 47, 4_096, 9_999] {
-            let (bytes, mut image) = (image(), Image::default());
+            let bytes = image();
+            let mut image = Image::default();
             let mut ends: Vec<_> = bytes.chunks(size).map(|piece| image.follow(piece)).collect();
             assert_eq!(ends.pop(), Some(Ok(true)), "{size}");
             assert!(ends.iter().all(|end| *end == Ok(false)), "{size}");

@@ -56,7 +56,8 @@ fn domain(line: &str) -> Option<Domain> {
         _ if paused == b'p' => Seen::Paused,
         _ => Seen::Running,
     };
-    let (id, memory) = (id.parse().ok()?, MiB(memory.parse().ok()?));
+    let id = id.parse().ok()?;
+    let memory = MiB(memory.parse().ok()?);
     let cpu_us = (time.parse::<f64>().ok()? * 1e6) as u64;
     Some(Domain { id, uuid: uuid.parse().ok()?, memory, cpu_us, seen, is_paused: paused == b'p' })
 }

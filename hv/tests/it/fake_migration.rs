@@ -68,7 +68,8 @@ gantry_hv::migration_conformance_tests!(FakePair::new);
 /// A guest that runs on the first node in epoch 1, and has been accepted on the second in epoch 2.
 async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     let world = FakeWorld::in_memory();
-    let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
+    let one = FakeHypervisor::new(&world, "node1");
+    let two = FakeHypervisor::new(&world, "node2");
     one.start(&spec(1), NO_DISKS).await.expect("starts");
     two.accept(&spec(2), NO_DISKS).await.expect("accepted");
     (world, one, two)

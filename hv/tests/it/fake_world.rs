@@ -70,7 +70,8 @@ async fn recovered_after_death(effect: FakeEffect, point: CrashPoint) -> (Recove
 #[tokio::test(start_paused = true)]
 async fn the_same_guest_on_two_nodes_is_a_violation() {
     let world = FakeWorld::in_memory();
-    let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
+    let one = FakeHypervisor::new(&world, "node1");
+    let two = FakeHypervisor::new(&world, "node2");
     start(&one, 1).await.expect("starts");
     start(&one, 1).await.expect("runs already");
     assert_eq!(violations(&world).await, Vec::<String>::new());
@@ -98,7 +99,8 @@ async fn an_epoch_that_executes_twice_or_too_late_is_a_violation() {
 #[tokio::test(start_paused = true)]
 async fn a_proper_move_is_no_violation() {
     let world = FakeWorld::in_memory();
-    let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
+    let one = FakeHypervisor::new(&world, "node1");
+    let two = FakeHypervisor::new(&world, "node2");
     start(&one, 1).await.expect("starts");
     one.stop(guest(1).instance, Duration::from_secs(1).into()).await.expect("stops");
     start(&two, 2).await.expect("starts");
@@ -162,7 +164,8 @@ async fn a_deaf_guest_takes_the_whole_time_of_a_stop() {
 #[tokio::test(start_paused = true)]
 async fn a_power_cut_takes_only_the_guests_of_its_node() {
     let world = FakeWorld::in_memory();
-    let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
+    let one = FakeHypervisor::new(&world, "node1");
+    let two = FakeHypervisor::new(&world, "node2");
     let other = GuestSpec { instance: InstanceUuid(Uuid::from_u128(2)), ..guest(1) };
     start(&one, 1).await.expect("starts");
     two.start(&other, &[]).await.expect("starts");

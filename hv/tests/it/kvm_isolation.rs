@@ -61,7 +61,8 @@ async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) ->
 #[ignore = "needs QEMU and root"]
 async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
     let mut bench = bench();
-    let (one, other) = (booted(&mut bench, |_| {}).await.1, booted(&mut bench, |_| {}).await.1);
+    let one = booted(&mut bench, |_| {}).await.1;
+    let other = booted(&mut bench, |_| {}).await.1;
     for field in ["Uid:", "Gid:"] {
         let ids = status(one, field).join(" ");
         assert!(
@@ -98,7 +99,8 @@ async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
 #[ignore = "needs QEMU and root"]
 async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
     let mut bench = bench();
-    let (public, private) = (Path::new("/etc/passwd"), bench.base().join("private"));
+    let public = Path::new("/etc/passwd");
+    let private = bench.base().join("private");
     std::fs::write(&private, "of another guest").expect("written");
     std::fs::set_permissions(&private, PermissionsExt::from_mode(0o600)).expect("set");
     let cases: [(_, _, _, &[&Path]); 5] = [
@@ -130,7 +132,8 @@ async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
 async fn a_disk_that_is_taken_from_an_isolated_guest_is_closed() {
     let mut bench = bench();
     let (spec, pid) = booted(&mut bench, |_| {}).await;
-    let ((mut other, devices), hv) = (bench.guest(), bench.hypervisor());
+    let (mut other, devices) = bench.guest();
+    let hv = bench.hypervisor();
     let Device::Path(path) = &devices[0] else { panic!("a file") };
     let is_open = || {
         let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("reads").flatten();

@@ -67,7 +67,8 @@ async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
 
 /// A guest with UEFI, and the file of its variables.
 fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
-    let ((mut spec, mut disks), (mut other, mut more)) = (bench.guest(), bench.guest());
+    let (mut spec, mut disks) = bench.guest();
+    let (mut other, mut more) = bench.guest();
     let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
     spec.disks.push(Volume {
         uuid,
@@ -161,7 +162,8 @@ async fn a_one_time_password_opens_the_display_once() {
         let opened = hv.display().expect("has").open(spec.instance).await.expect("runs");
         opened.ticket.expect("made").password
     };
-    let (old, new) = (ticket().await, ticket().await);
+    let old = ticket().await;
+    let new = ticket().await;
     assert!(log_in(&bench, &spec, &old).await.is_none());
     let _viewer = log_in(&bench, &spec, &new).await.expect("let in");
     // The daemon hears of the viewer a moment later. The password would last a minute otherwise.

@@ -225,14 +225,17 @@ impl Matrix {
             .collect();
         let port = u16::try_from(self.n_started % VNC_PORTS.len()).expect("a port");
         spec.network_port = Some(VNC_PORTS.start + port);
-        (spec.vcpus, spec.memory, spec.uid_pool) = (2, MiB(32), vec![(1, 99)]);
+        spec.vcpus = 2;
+        spec.memory = MiB(32);
+        spec.uid_pool = vec![(1, 99)];
         spec.hvparams = params.into();
         (spec, sources)
     }
 
     /// Starts a guest, unless the node refuses it. What the node accepts must start.
     async fn try_guest(&mut self, what: &str, guest: (GuestSpec, Vec<Device>)) {
-        let (hv, (spec, disks)) = (self.bench.hypervisor(), guest);
+        let hv = self.bench.hypervisor();
+        let (spec, disks) = guest;
         match hv.validate(&spec).await {
             Ok(_) => {}
             Err(HvError::Invalid { .. }) => {
@@ -302,7 +305,8 @@ async fn a_guest_starts_with_as_much_as_is_accepted() {
             ];
             [&everything[..], &of_this].concat()
         };
-        let (cd, cd2) = (matrix.media.cd.clone(), matrix.media.cd.clone());
+        let cd = matrix.media.cd.clone();
+        let cd2 = matrix.media.cd.clone();
         let cds = [("cdrom_image_path", &*cd), ("cdrom2_image_path", &*cd2)];
         let mut cases =
             vec![(with("paravirtual", "lsi"), 16, 4), (with("paravirtual", "lsi"), 12, 8)];
@@ -356,7 +360,8 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
 async fn the_firmware_boots_from_what_the_boot_order_names() {
     let mut bench = KvmBench::new();
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
-    let (cd, floppy) = (text(kvm_media::cd(bench.base())), text(kvm_media::floppy(bench.base())));
+    let cd = text(kvm_media::cd(bench.base()));
+    let floppy = text(kvm_media::floppy(bench.base()));
     for machine in ["pc", "q35"] {
         for (order, drive) in [
             (BootDevice::Floppy, None),

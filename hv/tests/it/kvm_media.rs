@@ -26,7 +26,10 @@ pub(crate) fn floppy(place: &Path) -> PathBuf {
 
 /// A CD that boots the tiny guest (El Torito, without emulation).
 pub(crate) fn cd(place: &Path) -> PathBuf {
-    let (record, end, catalog, image) = (17, 18, 19, 20);
+    let record = 17;
+    let end = 18;
+    let catalog = 19;
+    let image = 20;
     let mut bytes = vec![0; 64 * SECTOR];
     let mut put = |sector: usize, offset: usize, what: &[u8]| {
         let at = sector * SECTOR + offset;
@@ -64,7 +67,8 @@ pub(crate) fn text(place: &Path, name: &str, text: &str) -> PathBuf {
 pub(crate) fn certificates(place: &Path) -> PathBuf {
     let directory = place.join("x509");
     std::fs::create_dir(&directory).expect("makes a directory");
-    let (ca_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
+    let ca_key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate().expect("a key");
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(rcgen::DnType::CommonName, "authority");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -220,7 +220,8 @@ async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
     let leaves = old.capabilities().live_migration.expect("kvm moves guests");
     let path = pair.0[1].base().join("silent");
     let listener = UnixListener::bind(&path).expect("a socket");
-    let (endpoint, urge) = (Endpoint::Socket(path), Urge::default());
+    let endpoint = Endpoint::Socket(path);
+    let urge = Urge::default();
     let leaving = Departure { patience: urge.patience(), ..departure(&spec, true) };
     let mut progress = leaving.progress.subscribe();
     let interrupt = async {

@@ -103,7 +103,8 @@ async fn a_script_connects_with_ganetis_environment() {
         return;
     }
     use std::os::unix::fs::PermissionsExt;
-    let (script, said) = (bench.base().join("vif"), bench.base().join("said"));
+    let script = bench.base().join("vif");
+    let said = bench.base().join("said");
     let text = format!("#!/bin/sh\n(echo ARG=$1; env) > {}\n", said.display());
     std::fs::write(&script, text).expect("writes");
     let executable = std::fs::Permissions::from_mode(0o755);

@@ -66,7 +66,9 @@ async fn all_kinds_of_devices_boot() {
         (
             "processors",
             Box::new(|p| {
-                (p.cpu_sockets, p.cpu_cores, p.cpu_threads) = (1, 1, 1);
+                p.cpu_sockets = 1;
+                p.cpu_cores = 1;
+                p.cpu_threads = 1;
                 p.cpu_type = "qemu64".into();
                 p.use_localtime = true;
             }),

@@ -51,7 +51,8 @@ impl Passage for Network {
             let mut may_break = self.may_break.clone();
             budget.store(usize::MAX, Ordering::Relaxed);
             tokio::spawn(async move {
-                let ((mut from, mut back), (mut requests, mut to)) = (near.split(), far.split());
+                let (mut from, mut back) = near.split();
+                let (mut requests, mut to) = far.split();
                 let forward = async {
                     let mut piece = vec![0; 65_536];
                     let mut is_spent = false;

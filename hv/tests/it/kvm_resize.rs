@@ -106,7 +106,8 @@ async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
 async fn the_views_of_a_lost_backup_are_no_obstacle() {
     let mut bench = KvmBench::new();
     let (spec, disks, mut console) = started(&mut bench).await;
-    let (hv, scratch) = (bench.hypervisor(), tempfile::tempdir().expect("made"));
+    let hv = bench.hypervisor();
+    let scratch = tempfile::tempdir().expect("made");
     let viewed = [gantry_hv::ViewedDisk { disk: spec.disks[0].uuid, since: None }];
     let scratch = &scratch.path().join("scratch");
     let request = gantry_hv::ViewRequest { series: "s", mark: "m", scratch, disks: &viewed };

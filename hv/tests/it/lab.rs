@@ -43,7 +43,8 @@ impl Bench for Lab {
     }
 
     fn guest(&mut self) -> (GuestSpec, Vec<Device>) {
-        let (id, path) = (Uuid::new_v4(), self.dir.path().join("disk"));
+        let id = Uuid::new_v4();
+        let path = self.dir.path().join("disk");
         let size = MiB::whole(std::fs::copy(&self.image, &path).expect("copies"));
         let disk = Volume {
             uuid: DiskUuid(id),
@@ -87,8 +88,8 @@ impl Bench for Lab {
     }
 
     fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()> {
-        let (name, cgroup) =
-            (report.name.clone(), Cgroup::new(format!("gantry/{}", report.instance)));
+        let name = report.name.clone();
+        let cgroup = Cgroup::new(format!("gantry/{}", report.instance));
         Box::pin(async move {
             if let HvParams::XenHvm(_) = self.hvparams {
                 let destroy = Command::new("/usr/sbin/xl").args(["destroy", name.as_str()]);

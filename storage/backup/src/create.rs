@@ -206,7 +206,9 @@ impl Create {
                 None => return refuse("has another size than in the previous backup"),
             };
             let (changed, small, new) = Default::default();
-            let (position, part, read_bytes) = (0, 0..0, 0);
+            let position = 0;
+            let part = 0..0;
+            let read_bytes = 0;
             let cutter =
                 Cutter { disk, length, position, part, changed, small, old, new, read_bytes };
             cutters.push_back(cutter);
@@ -276,7 +278,8 @@ impl Create {
     }
 
     fn finish(&self) -> Result<String, BackupError> {
-        let (archive, name) = (&self.archive, self.entry.name());
+        let archive = &self.archive;
+        let name = self.entry.name();
         blob_directories()
             .try_for_each(|it| archive.store.flush(&it).map_err(failed("flush", &it)))?;
         // The cluster's lock does not hold back another cluster, or a node that was given up.

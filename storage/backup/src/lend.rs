@@ -70,7 +70,8 @@ impl Lender {
         disk: (&InstanceName, BackupId, &str),
         listener: UnixListener,
     ) -> Result<Self, BackupError> {
-        let ((sender, alive), reader) = (channel(), RefCell::new(Reader::of_disk(archive, disk)?));
+        let (sender, alive) = channel();
+        let reader = RefCell::new(Reader::of_disk(archive, disk)?);
         let socket = listener.try_clone().map_err(failed("serve", "the backup"))?;
         let serve = move || {
             let disk = Disk { reader, alive };

@@ -36,7 +36,8 @@ impl Extent {
     }
 
     pub(crate) fn part(&self, part: Range<u64>) -> Option<Self> {
-        let (start, end) = (part.start.max(self.start), part.end.min(self.end()));
+        let start = part.start.max(self.start);
+        let end = part.end.min(self.end());
         (start < end).then(|| Self {
             start,
             length: (end - start) as u32,
@@ -76,8 +77,9 @@ impl DiskMap {
         let shift = self.blobs.len() as u32;
         extents.extend(new.extents.iter().map(|it| Extent { blob: it.blob + shift, ..*it }));
         extents.sort_unstable_by_key(|extent| extent.start);
-        let (all, mut blobs, mut places) =
-            ([self.blobs, new.blobs].concat(), vec![], HashMap::new());
+        let all = [self.blobs, new.blobs].concat();
+        let mut blobs = vec![];
+        let mut places = HashMap::new();
         for extent in &mut extents {
             let id = &all[extent.blob as usize];
             extent.blob = *places.entry(id).or_insert_with(|| {
@@ -103,7 +105,8 @@ impl DiskMap {
         let (n_blobs, rest) = bytes.split_first_chunk()?;
         let (ids, rest) = rest.split_at_checked(u32::from_le_bytes(*n_blobs) as usize * 32)?;
         let (records, []) = rest.as_chunks::<EXTENT_BYTES>() else { return None };
-        let (mut map, mut end) = (Self { blobs: ids.as_chunks().0.to_vec(), extents: vec![] }, 0);
+        let mut map = Self { blobs: ids.as_chunks().0.to_vec(), extents: vec![] };
+        let mut end = 0;
         for record in records {
             let (start, rest) = record.split_first_chunk()?;
             let [length, blob, offset] =

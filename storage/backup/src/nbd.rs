@@ -84,7 +84,8 @@ impl NbdSource {
 
 impl<S: Read + Write> NbdSource<S> {
     fn on(stream: S, length: u64, has_bitmap: bool) -> Self {
-        let (piece_bytes, parts) = (None, VecDeque::new());
+        let piece_bytes = None;
+        let parts = VecDeque::new();
         Self { stream, length, has_bitmap, piece_bytes, parts, known_until: 0 }
     }
 
@@ -143,7 +144,8 @@ impl<S: Read + Write> NbdSource<S> {
         kind: u16,
     ) -> io::Result<(usize, bool)> {
         let length = u32::try_from(part.end - part.start).map_err(io::Error::other)?;
-        let (command, offset) = (command.map(u16::to_be_bytes), part.start.to_be_bytes());
+        let command = command.map(u16::to_be_bytes);
+        let offset = part.start.to_be_bytes();
         let magic = 0x2560_9513_u32.to_be_bytes();
         let request = [&magic, command.as_flattened(), &offset, &offset, &length.to_be_bytes()];
         self.stream.write_all(&request.concat())?;
@@ -168,7 +170,8 @@ impl<S: Read + Write> NbdSource<S> {
     fn ask_status(&mut self, from: u64) -> io::Result<()> {
         let end = self.length.min(from.saturating_add(STATUS_BYTES));
         let (length, is_done) = self.request([0, BLOCK_STATUS], from..end, CHUNK_STATUS)?;
-        let (payload, mut at) = (self.payload(length)?, from);
+        let payload = self.payload(length)?;
+        let mut at = from;
         self.end(is_done)?;
         for extent in payload.get(4..).unwrap_or_default().as_chunks::<8>().0 {
             let [length, flags] = [0, 1].map(|n| u32::from_be_bytes(extent.as_chunks().0[n]));
@@ -207,7 +210,8 @@ impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
             let room = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
             let (piece, rest) = bytes.split_at_mut(room.min(bytes.len() as u64) as usize);
             self.read_piece(offset, piece)?;
-            (offset, bytes) = (offset + piece.len() as u64, rest);
+            offset = offset + piece.len() as u64;
+            bytes = rest;
         }
         Ok(())
     }
@@ -241,7 +245,8 @@ mod fuzz {
             let head = [0x668e_33ef, 0x1_0001, 0, 0, 8 + u32::from(length)].map(u32::to_be_bytes);
             [head.as_flattened(), &offset.to_be_bytes(), &vec![length; length.into()]].concat()
         };
-        let (reply, mut bytes) = ([(3, 1), (4, 4), (8, 2)].map(data).concat(), [0; 7]);
+        let reply = [(3, 1), (4, 4), (8, 2)].map(data).concat();
+        let mut bytes = [0; 7];
         let mut source = NbdSource::on(Script(&reply), 16, true).in_pieces(Some(4));
         source.read(3, &mut bytes).expect("read");
         assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);

@@ -240,7 +240,8 @@ impl Prune {
     fn summary(&self) -> String {
         let named: String =
             self.removed.iter().take(NAMED_MAX).map(|id| format!(" {id}")).collect();
-        let (n_removed, Self { n_kept, n_freed, .. }) = (self.removed.len(), self);
+        let n_removed = self.removed.len();
+        let Self { n_kept, n_freed, .. } = self;
         let more = if n_removed > NAMED_MAX { " ..." } else { "" };
         let colon = if n_removed > 0 { ":" } else { "" };
         format!(

@@ -34,7 +34,8 @@ impl Reader {
         name: &InstanceName,
         id: Option<BackupId>,
     ) -> Result<Self, BackupError> {
-        let ((id, header), mut disks) = (archive.header(name, id)?, Vec::new());
+        let (id, header) = archive.header(name, id)?;
+        let mut disks = Vec::new();
         for (index, disk) in header.disks.iter().enumerate() {
             let name = header.config.get("instance", &format!("disk{index}_name"));
             if FirmwareDisk::named(name).is_none() {

@@ -149,7 +149,8 @@ impl Archive {
     /// # Errors
     /// When it is out of reach or does not exist, or has another key.
     pub fn open(repository: &Repository) -> Done<Self> {
-        let (archive, place) = (Self::unchecked(repository)?, repository.place.clone());
+        let archive = Self::unchecked(repository)?;
+        let place = repository.place.clone();
         let keyring = archive.read(FIRST).or_else(|error| {
             if error.is_loss() { archive.read(FIRST_COPY).or(Err(error)) } else { Err(error) }
         });
@@ -319,7 +320,8 @@ impl Archive {
         let names = self.store.list(BACKUPS, &prefix).map_err(failed("list", BACKUPS))?;
         let parse = |name: &String| {
             let [owner, id, series] = name.split('-').collect::<Vec<_>>()[..] else { return None };
-            let (id, series) = (id.parse().ok()?, u64::from_str_radix(series, 16).ok()?);
+            let id = id.parse().ok()?;
+            let series = u64::from_str_radix(series, 16).ok()?;
             (owner.len() == 32).then(|| Entry { owner: owner.to_owned(), id, series })
         };
         let mut all: Vec<_> = names.iter().filter_map(parse).collect();
@@ -395,10 +397,12 @@ impl Archive {
             info.series = entry.series;
             match self.read::<Header>(&entry.name()) {
                 Ok(header) => {
-                    (info.instance, info.capture) = (Some(header.instance), Some(header.capture));
+                    info.instance = Some(header.instance);
+                    info.capture = Some(header.capture);
                     info.is_damaged = self.is_damaged(entry)?;
                     info.disk_bytes = header.disks.iter().map(|disk| disk.bytes).sum();
-                    (info.read_bytes, info.sent_bytes) = (header.read_bytes, header.sent_bytes);
+                    info.read_bytes = header.read_bytes;
+                    info.sent_bytes = header.sent_bytes;
                     Ok(info)
                 }
                 Err(error) if error.is_loss() => Ok(info),

@@ -93,7 +93,8 @@ impl Restore {
     }
 
     fn write_zeros(&mut self) -> Result<(), BackupError> {
-        let (writer, mut left) = (BulkWriter::new(&self.target), STEP_ZERO_BYTES);
+        let writer = BulkWriter::new(&self.target);
+        let mut left = STEP_ZERO_BYTES;
         while let Some(gap) = self.zeros.pop_if(|_| left > 0) {
             let end = gap.end.min(gap.start + left);
             left -= end - gap.start;

@@ -157,7 +157,9 @@ impl Store for S3 {
     }
 
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
-        let (directory, mut names, mut token) = (self.key(directory) + "/", Vec::new(), None);
+        let directory = self.key(directory) + "/";
+        let mut names = Vec::new();
+        let mut token = None;
         loop {
             let (keys, next) = self.page(&format!("{directory}{prefix}"), token.as_deref())?;
             for key in keys {

@@ -141,7 +141,8 @@ impl Bench {
 
 #[test]
 fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_gone() {
-    let (bench, mut dice) = (Bench::new(), fastrand::Rng::with_seed(1));
+    let bench = Bench::new();
+    let mut dice = fastrand::Rng::with_seed(1);
     let mut disk = [noise(1, 2 * MIB), vec![0; MIB], noise(2, MIB + 512)].concat();
     let mut versions = vec![disk.clone()];
     bench.back_up(0, &disk);
@@ -174,7 +175,8 @@ fn every_backup_of_a_chain_of_random_changes_is_restored_after_the_others_are_go
 
 #[test]
 fn scattered_changes_cost_only_their_own_size() {
-    let (bench, mut disk) = (Bench::new(), noise(1, 4 * MIB));
+    let bench = Bench::new();
+    let mut disk = noise(1, 4 * MIB);
     bench.back_up(1, &disk);
     let starts = (0..4).map(|n| n * MIB + 8192);
     starts.clone().for_each(|at| disk[at] ^= 1);
@@ -186,7 +188,8 @@ fn scattered_changes_cost_only_their_own_size() {
 
 #[test]
 fn equal_content_is_sent_once_however_many_steps_it_takes() {
-    let (bench, disk) = (Bench::new(), noise(1, MIB).repeat(65));
+    let bench = Bench::new();
+    let disk = noise(1, MIB).repeat(65);
     bench.back_up(1, &disk);
     assert!(bench.costs()[1] < MIB + 4096);
     bench.back_up(2, &disk);
@@ -219,12 +222,15 @@ fn nothing_can_be_read_without_the_key() {
 
 #[test]
 fn any_object_that_is_changed_exchanged_or_lost_is_found_and_a_full_backup_repairs_it() {
-    let (bench, disk) = (Bench::new(), noise(1, MIB + 512));
+    let bench = Bench::new();
+    let disk = noise(1, MIB + 512);
     bench.back_up(1, &disk);
-    let (store, blobs) = (bench.open().store, bench.blobs());
+    let store = bench.open().store;
+    let blobs = bench.blobs();
     for (n, name) in blobs.iter().enumerate() {
         let get = |name| store.get(name).expect("read").expect("exists");
-        let (mut changed, other) = (get(name), get(&blobs[(n + 1) % blobs.len()]));
+        let mut changed = get(name);
+        let other = get(&blobs[(n + 1) % blobs.len()]);
         changed[30] ^= 1;
         for object in [Some(changed), Some(other), Some(Vec::new()), None] {
             object.map_or_else(|| store.remove(name), |it| store.put(name, &it)).expect("done");
@@ -296,7 +302,8 @@ fn a_new_instance_does_not_make_the_backups_of_its_namesake_expire() {
 
 #[test]
 fn only_the_first_backup_after_a_failed_verification_sends_everything() {
-    let (bench, disk) = (Bench::new(), noise(1, MIB));
+    let bench = Bench::new();
+    let disk = noise(1, MIB);
     bench.back_up(1, &disk);
     let archive = bench.open();
     archive.store.remove(&repository::blob_name(&archive.keys.id_of(&disk))).expect("removed");
@@ -316,7 +323,8 @@ fn no_backup_is_made_behind_one_from_the_future() {
 
 #[test]
 fn padding_is_not_backed_up() {
-    let (bench, mut file) = (Bench::new(), tempfile::tempfile().expect("made"));
+    let bench = Bench::new();
+    let mut file = tempfile::tempfile().expect("made");
     file.write_all(b"content and padding").expect("written");
     run(bench.begin(1, Box::new(Head(file, 7)), [false; 2])).expect("stored");
     assert_eq!(bench.restore(1, 7).expect("fits"), b"content");

@@ -98,7 +98,8 @@ impl Verify {
     }
 
     fn verdict(&mut self) -> Result<Progress, BackupError> {
-        let (n_backups, n_damaged) = (self.n_backups, self.findings.len());
+        let n_backups = self.n_backups;
+        let n_damaged = self.findings.len();
         if n_damaged == 0 {
             let read = in_mib(self.read_bytes);
             return Ok(Progress::Done(format!("{n_backups} backup(s) are intact; read {read}")));
@@ -136,7 +137,8 @@ impl Work for Verify {
             let name = entry.own_damage();
             self.archive.store.remove(&name).map_err(failed("remove", &name))?;
         }
-        let (each, all) = (self.current.1.max(1) as u64, self.n_backups as u64);
+        let each = self.current.1.max(1) as u64;
+        let all = self.n_backups as u64;
         let left = self.waiting.len() as u64 * each + self.current.2.len() as u64;
         Ok(Progress::of(Activity::RepositoryScan, all * each - left, all * each))
     }

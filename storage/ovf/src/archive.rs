@@ -102,7 +102,8 @@ pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), OvfE
     let failed = OvfError::io("write", path);
     let mut archive = tar::Builder::new(files::create(path)?);
     for name in names {
-        let (file, mut header) = (files::open_in(dir, name)?, Header::new_ustar());
+        let file = files::open_in(dir, name)?;
+        let mut header = Header::new_ustar();
         header.set_entry_type(EntryType::Regular);
         let about = file.metadata().map_err(&failed)?;
         header.set_size(about.len());

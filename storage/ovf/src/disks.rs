@@ -30,12 +30,14 @@ enum ImageError {
 
 /// Writes a disk of the package in `dir` to a new, flushed file of whole MiB. Returns its length.
 pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
-    let (dump, failed) = (files::create(path)?, OvfError::io("write", path));
+    let dump = files::create(path)?;
+    let failed = OvfError::io("write", path);
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
         // Nothing else tells that a raw image was cut short. Capacities are rounded up to MiB.
         let is_raw = fill(image, &file, &dump, path)?;
-        let (found, whole) = (dump.metadata().map_err(&failed)?.len(), disk.capacity_bytes);
+        let found = dump.metadata().map_err(&failed)?.len();
+        let whole = disk.capacity_bytes;
         if is_raw && image.file_bytes.is_none() && found + MiB(1).bytes() <= whole {
             let problem = ImageError::ShorterThanDisk { capacity: whole };
             return Err(OvfError::invalid(&image.file, problem));

@@ -102,7 +102,8 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportE
 fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError> {
     let Image { file, file_bytes, .. } = disk.image.take().unwrap_or_default();
     let dump = files::open_in(dir, &file)?;
-    let (found, whole) = (files::length(&dump, &file)?, disk.capacity_bytes);
+    let found = files::length(&dump, &file)?;
+    let whole = disk.capacity_bytes;
     let written = file_bytes.unwrap_or(if is_raw { found.max(whole) } else { found });
     if found != written {
         return Err(OvfError::invalid(file, ExportError::DumpLength { found, written }));

@@ -75,8 +75,10 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), OvfError> {
 /// Fills a new file, with holes for zeros, and returns its length. Fails before the file system
 /// is full.
 pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
-    let (writer, zeros) = (BulkWriter::sparse(to), vec![0; PIECE_BYTES]);
-    let (mut done, mut piece) = (0, Vec::with_capacity(PIECE_BYTES));
+    let writer = BulkWriter::sparse(to);
+    let zeros = vec![0; PIECE_BYTES];
+    let mut done = 0;
+    let mut piece = Vec::with_capacity(PIECE_BYTES);
     loop {
         piece.clear();
         let n_bytes = from.take(PIECE_BYTES as u64).read_to_end(&mut piece)?;

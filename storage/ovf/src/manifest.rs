@@ -71,7 +71,8 @@ fn entry(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
 
 fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<String, OvfError> {
     let mut file = files::open_in(dir, name)?;
-    let (mut sum, mut piece) = (digest::Context::new(algorithm), vec![0; PIECE_BYTES]);
+    let mut sum = digest::Context::new(algorithm);
+    let mut piece = vec![0; PIECE_BYTES];
     loop {
         match file.read(&mut piece).map_err(OvfError::io("read", Path::new(name)))? {
             0 => return Ok(sum.finish().as_ref().iter().map(|it| format!("{it:02x}")).collect()),

@@ -188,7 +188,8 @@ fn nics(options: &[String]) -> Result<Vec<Section>, OptionError> {
 fn disks(options: &[String]) -> Result<Vec<Disk>, OptionError> {
     let disk = |mut pairs: Section| -> Result<Disk, OptionError> {
         let capacity_bytes = size(pairs.get("size").ok_or(OptionError::NoDiskSize)?)?.bytes();
-        let (name, mode) = (pairs.remove("name"), pairs.remove("mode"));
+        let name = pairs.remove("name");
+        let mode = pairs.remove("mode");
         let disk = Disk { name, mode, capacity_bytes, image: None };
         disk.check()?;
         Ok(disk)

@@ -32,7 +32,8 @@ fn renaming(old: &Volume, new: &Volume) -> DiskRename {
 
 /// Done again, it changes nothing; done the other way round, all is as before.
 pub async fn a_renamed_disk_keeps_its_content(bench: &mut dyn Bench) {
-    let (old, new) = (made(bench).await, bench.disk(SIZE));
+    let old = made(bench).await;
+    let new = bench.disk(SIZE);
     let system = bootable(b's', 1000);
     let image = bench.image(&system);
     write_image(bench, &old, &image).await.expect("written");
@@ -50,18 +51,21 @@ pub async fn a_renamed_disk_keeps_its_content(bench: &mut dyn Bench) {
 
 /// Nothing is overwritten, and what does not exist gets no name.
 pub async fn a_name_that_is_taken_is_refused(bench: &mut dyn Bench) {
-    let (one, other) = (made(bench).await, made(bench).await);
+    let one = made(bench).await;
+    let other = made(bench).await;
     let error = rename(bench, &renaming(&one, &other)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
     assert!(exists(bench, &one).await && exists(bench, &other).await);
-    let (missing, free) = (bench.disk(SIZE), bench.disk(SIZE));
+    let missing = bench.disk(SIZE);
+    let free = bench.disk(SIZE);
     let error = rename(bench, &renaming(&missing, &free)).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
 }
 
 /// Before and after.
 pub async fn a_lost_renaming_is_resolved(bench: &mut dyn Bench) {
-    let (old, new) = (made(bench).await, bench.disk(SIZE));
+    let old = made(bench).await;
+    let new = bench.disk(SIZE);
     let intent = renaming(&old, &new);
     let recovered = bench.storage().recover(DiskIntent::Rename(&intent)).await;
     assert_eq!(recovered, Recovery::NotStarted);

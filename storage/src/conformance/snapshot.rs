@@ -27,7 +27,8 @@ async fn take(bench: &dyn Bench, disk: &Volume, id: DiskUuid) -> Result<Volume, 
 
 /// The size is a whole number of LVM extents, so rounding leaves no spare room.
 pub async fn a_snapshot_survives_overwriting_the_whole_disk(bench: &mut dyn Bench) {
-    let (disk, id) = (made_of(bench, MiB(8)).await, bench.disk(SIZE).uuid);
+    let disk = made_of(bench, MiB(8)).await;
+    let id = bench.disk(SIZE).uuid;
     let old = fill(bench, &disk, b'o').await;
     let snapshot = take(bench, &disk, id).await.expect("has room");
     let new = fill(bench, &disk, b'n').await;
@@ -37,7 +38,8 @@ pub async fn a_snapshot_survives_overwriting_the_whole_disk(bench: &mut dyn Benc
 
 /// A daemon that has crashed asks for it again.
 pub async fn a_repeated_snapshot_is_the_first_one(bench: &mut dyn Bench) {
-    let (disk, id) = (made(bench).await, bench.disk(SIZE).uuid);
+    let disk = made(bench).await;
+    let id = bench.disk(SIZE).uuid;
     let old = fill(bench, &disk, b'o').await;
     let first = take(bench, &disk, id).await.expect("has room");
     fill(bench, &disk, b'n').await;
@@ -48,7 +50,8 @@ pub async fn a_repeated_snapshot_is_the_first_one(bench: &mut dyn Bench) {
 
 /// The disk keeps what was written after the snapshot.
 pub async fn removing_a_snapshot_leaves_its_disk(bench: &mut dyn Bench) {
-    let (disk, id) = (made(bench).await, bench.disk(SIZE).uuid);
+    let disk = made(bench).await;
+    let id = bench.disk(SIZE).uuid;
     let snapshot = take(bench, &disk, id).await.expect("has room");
     let new = fill(bench, &disk, b'n').await;
     bench.storage().remove(&snapshot).await.expect("removed");
@@ -58,7 +61,8 @@ pub async fn removing_a_snapshot_leaves_its_disk(bench: &mut dyn Bench) {
 
 /// The error has the same code as for other uses of a missing disk.
 pub async fn a_missing_disk_has_no_snapshot(bench: &mut dyn Bench) {
-    let (disk, id) = (bench.disk(SIZE), bench.disk(SIZE).uuid);
+    let disk = bench.disk(SIZE);
+    let id = bench.disk(SIZE).uuid;
     let error = take(bench, &disk, id).await.expect_err("no disk");
     assert_eq!(error.code(), FaultCode::WrongState, "{error}");
 }

@@ -26,7 +26,8 @@ fn kept(storage: &dyn Storage) -> &dyn KeptSnapshots {
 }
 
 async fn take(bench: &mut dyn Bench, disk: &Volume) -> SnapshotUuid {
-    let (id, storage) = (SnapshotUuid(bench.disk(SIZE).uuid.0), bench.storage());
+    let id = SnapshotUuid(bench.disk(SIZE).uuid.0);
+    let storage = bench.storage();
     kept(&*storage).prepare(disk, id).await.expect("has room");
     kept(&*storage).take(disk, id).await.expect("taken");
     id
@@ -51,7 +52,8 @@ pub async fn a_disk_goes_back_and_forth_between_its_snapshots(bench: &mut dyn Be
 /// The configuration knows only one size.
 pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    let (mut old, id) = (fill(bench, &disk, b'o').await, take(bench, &disk).await);
+    let mut old = fill(bench, &disk, b'o').await;
+    let id = take(bench, &disk).await;
     let grown = Volume { size: LARGER, ..disk };
     bench.storage().capabilities().grow.expect("can grow").grow(&grown).await.expect("has room");
     fill(bench, &grown, b'n').await;
@@ -62,8 +64,10 @@ pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
 
 /// Discarding it again changes nothing.
 pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn Bench) {
-    let (disk, storage) = (made(bench).await, bench.storage());
-    let (id, new) = (take(bench, &disk).await, fill(bench, &disk, b'n').await);
+    let disk = made(bench).await;
+    let storage = bench.storage();
+    let id = take(bench, &disk).await;
+    let new = fill(bench, &disk, b'n').await;
     kept(&*storage).check(&disk, id).await.expect("exists");
     for _ in 0..2 {
         kept(&*storage).discard(&disk, id).await.expect("removed");
@@ -75,7 +79,8 @@ pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn 
 
 /// Nothing stays that the configuration does not know.
 pub async fn snapshots_are_removed_with_their_disk(bench: &mut dyn Bench) {
-    let (disk, storage) = (made(bench).await, bench.storage());
+    let disk = made(bench).await;
+    let storage = bench.storage();
     let id = take(bench, &disk).await;
     storage.remove(&disk).await.expect("removed");
     assert!(!exists(bench, &disk).await);

@@ -127,7 +127,8 @@ impl DumpWriter {
     /// `file` must be open for writing.
     #[must_use]
     pub fn new(file: File, target: DumpTarget) -> Self {
-        let (pending, sum) = (Vec::new(), Some(Hasher::new()));
+        let pending = Vec::new();
+        let sum = Some(Hasher::new());
         Self {
             file,
             target,
@@ -273,7 +274,8 @@ mod tests {
     }
 
     fn written(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
-        let (mut file, mut all) = (file_with(old), Vec::new());
+        let mut file = file_with(old);
+        let mut all = Vec::new();
         let mut writer = DumpWriter::new(file.try_clone()?, target);
         stream.chunks(4_099).try_for_each(|bytes| writer.write(bytes))?;
         writer.finish()?;

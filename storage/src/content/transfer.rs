@@ -55,7 +55,8 @@ pub struct PartReader {
 impl PartReader {
     /// For these bytes of a file or block device. `compression` is a level of deflate, or 0.
     pub fn open(device: &Path, part: Range<u64>, compression: u8) -> io::Result<Self> {
-        let (sum, sent) = (Some(Hasher::new()), VecDeque::new());
+        let sum = Some(Hasher::new());
+        let sent = VecDeque::new();
         Ok(Self { file: File::open(device)?, rest: part, sum, compression, sent })
     }
 
@@ -65,7 +66,8 @@ impl PartReader {
         let unused = self.sent.pop_front_if(|frame| frame.is_unique());
         let mut frame = unused.map(BytesMut::from).unwrap_or_default();
         while let Some(data) = sparse::next_data(&self.file, self.rest.start)? {
-            let (start, end) = (data.start, data.end.min(self.rest.end));
+            let start = data.start;
+            let end = data.end.min(self.rest.end);
             if start >= end {
                 break;
             }
@@ -133,7 +135,8 @@ impl PartWriter {
             let room = &mut self.piece.first(sent)[self.n_filled..];
             let (data, later) = rest.split_at(rest.len().min(room.len()));
             room[..data.len()].copy_from_slice(data);
-            (self.n_filled, bytes) = (self.n_filled + data.len(), later);
+            self.n_filled = self.n_filled + data.len();
+            bytes = later;
             if self.n_filled as u64 == sent {
                 if sent < length {
                     self.inflate(sent, length)?;

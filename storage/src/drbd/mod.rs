@@ -83,7 +83,8 @@ impl DrbdStorage {
         }
         let actual_bytes = replica::running(&resource).await?.size_kib * 1024;
         if actual_bytes < disk.size.bytes() {
-            let (path, expected_bytes) = (resource.device(), disk.size.bytes());
+            let path = resource.device();
+            let expected_bytes = disk.size.bytes();
             return Err(StorageError::Conflict { path, expected_bytes, actual_bytes });
         }
         Ok(Device::Path(resource.device()))
@@ -125,7 +126,9 @@ impl Storage for DrbdStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        let (grow, rename, mirror) = (Some(self as _), Some(self as _), Some(self as _));
+        let grow = Some(self as _);
+        let rename = Some(self as _);
+        let mirror = Some(self as _);
         Capabilities { grow, rename, mirror, ..Capabilities::default() }
     }
 

@@ -177,7 +177,8 @@ pub(super) async fn all(
 }
 
 pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>, StorageError> {
-    let (mut stopped, mut failure) = (Vec::new(), None);
+    let mut stopped = Vec::new();
+    let mut failure = None;
     for (disk, _) in all(runner).await? {
         let down = Command::new(DRBDSETUP).args(["down", &disk.to_string()]);
         match runner.run(down.timeout(LIST_TIME)).await {
@@ -194,7 +195,8 @@ impl<'a> Resource<'a> {
         disk: &'a Volume,
     ) -> Result<Self, StorageError> {
         let DiskLocation::Drbd { group, name, meta_group, meta_name, link } = &disk.location else {
-            let (expected, actual) = (DiskTemplate::Drbd, disk.template());
+            let expected = DiskTemplate::Drbd;
+            let actual = disk.template();
             return Err(StorageError::WrongTemplate { disk: disk.uuid, expected, actual });
         };
         let primary_is_first = link.first.is_none_or(|(_, is_primary)| is_primary);
@@ -337,7 +339,8 @@ impl<'a> Resource<'a> {
     pub(super) async fn attach(&self) -> Result<(), StorageError> {
         // After a crash the activity log says which parts may differ.
         self.on_metadata("apply the activity log of", "apply-al").await?;
-        let (data, meta) = (path_of(self.data), path_of(self.meta));
+        let data = path_of(self.data);
+        let meta = path_of(self.meta);
         let words = ["attach", &self.minor, &data, &meta, "flexible"];
         let mut sized = self.disk_options();
         sized.push(format!("--size={}m", self.disk.size.0));

@@ -74,7 +74,9 @@ fn disk_state(word: &str) -> DiskState {
 impl Status {
     /// `None` if there is no such resource.
     pub(super) fn read(events: &str) -> Option<Self> {
-        let (mut status, mut exists, mut are_compared) = (Self::default(), false, false);
+        let mut status = Self::default();
+        let mut exists = false;
+        let mut are_compared = false;
         for line in events.lines() {
             let mut words = line.split_whitespace().skip(1);
             let object = words.next().unwrap_or_default();
@@ -166,7 +168,8 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn read(shown: &str) -> Self {
-        let (mut network, mut side) = (Self::default(), 0);
+        let mut network = Self::default();
+        let mut side = 0;
         for line in shown.lines() {
             let words: Vec<&str> =
                 line.split(';').next().unwrap_or(line).split_whitespace().collect();

@@ -98,7 +98,8 @@ impl DrbdStorage {
         mut tags: Vec<String>,
         is_source: bool,
     ) -> Result<(), StorageError> {
-        let (tools, size) = (&self.lvm.tools, resource.disk.size);
+        let tools = &self.lvm.tools;
+        let size = resource.disk.size;
         let params = resource.link.parameters.filled();
         let data_stripes = u32::try_from(params.data_stripes).unwrap_or(1);
         let meta_stripes = u32::try_from(params.meta_stripes).unwrap_or(1);
@@ -110,7 +111,8 @@ impl DrbdStorage {
             }
         }
         tags.push(UNFORMATTED.to_owned());
-        let (meta, size) = (resource.meta, drbd_metadata_for(size));
+        let meta = resource.meta;
+        let size = drbd_metadata_for(size);
         match tools.find(meta).await? {
             None => self.create_volume(meta, size, meta_stripes, &tags).await?,
             Some(_) => tools.activate(meta).await?,
@@ -199,7 +201,8 @@ impl DrbdStorage {
         keeps_old: bool,
     ) -> Result<(), StorageError> {
         resource.load_module().await?;
-        let (tools, mark) = (&self.lvm.tools, format!("{RENEWAL_TAG}{mark}"));
+        let tools = &self.lvm.tools;
+        let mark = format!("{RENEWAL_TAG}{mark}");
         if self.volumes(resource).await?.is_some_and(|volumes| has_tag(&volumes.meta, &mark)) {
             let status = resource.define().await?;
             if status.disk == DiskState::Diskless {
@@ -234,7 +237,8 @@ impl DrbdStorage {
 
     /// The secondary replica grows first. The primary one then tells DRBD the new size.
     pub(super) async fn grow_replica(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
-        let (size, Volumes { data, meta }) = (resource.disk.size, self.existing(resource).await?);
+        let size = resource.disk.size;
+        let Volumes { data, meta } = self.existing(resource).await?;
         check_describes(resource, &meta)?;
         if data.lv_size < size.bytes() {
             let extended = self.lvm.tools.extend(resource.data, size, &[]).await;
@@ -269,7 +273,8 @@ impl DrbdStorage {
 }
 
 fn check_size(resource: &Resource<'_>, data: &LogicalVolume) -> Result<(), StorageError> {
-    let (expected_bytes, actual_bytes) = (resource.disk.size.bytes(), data.lv_size);
+    let expected_bytes = resource.disk.size.bytes();
+    let actual_bytes = data.lv_size;
     if actual_bytes >= expected_bytes {
         return Ok(());
     }

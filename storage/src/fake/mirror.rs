@@ -111,7 +111,8 @@ impl View<'_, '_> {
                     (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
                     (FakeLink::Up, _) => {
                         replica.in_sync &= n_ahead == 0 || replica.is_ahead;
-                        (replica.trouble, replica.is_ahead) = (None, false);
+                        replica.trouble = None;
+                        replica.is_ahead = false;
                     }
                     _ => replica.trouble = Some(ReplicaTrouble::Disconnected),
                 }
@@ -255,7 +256,8 @@ impl View<'_, '_> {
         for (other, there) in self.other_replicas(node, disk)? {
             let theirs = there.role.filter(|_| there.is_used());
             if let Some(theirs) = theirs.filter(|theirs| !may_both(role, *theirs)) {
-                let (here, there) = (role.as_str(), theirs.as_str());
+                let here = role.as_str();
+                let there = theirs.as_str();
                 self.violate(&format!(
                     "disk {disk} became {here} on {node} while it is {there} on {other}"
                 ))?;

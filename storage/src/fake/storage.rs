@@ -68,7 +68,8 @@ impl FakeStorage {
     /// The disk, if it is whole.
     async fn whole(&self, disk: &Volume) -> Result<Option<FakeDisk>, StorageError> {
         self.check(disk)?;
-        let (node, uuid) = (self.node.clone(), disk.uuid);
+        let node = self.node.clone();
+        let uuid = disk.uuid;
         let found = self.world.work(move |view| view.disk(&node, uuid)).await?;
         Ok(found.filter(|found| found.whole))
     }
@@ -125,12 +126,14 @@ impl FakeStorage {
             Err(StorageError::NotFound { .. }) => {}
             there => return there.map(|()| created),
         }
-        let (uuid, size) = (disk.uuid, disk.size);
+        let uuid = disk.uuid;
+        let size = disk.size;
         if size > self.free().await? {
             let path = self.place().into();
             return Err(StorageError::NoSpace { path, size, source: None });
         }
-        let (mirrored, is_source) = (self.mirrored, disk.replica == Some(Replica::Primary));
+        let mirrored = self.mirrored;
+        let is_source = disk.replica == Some(Replica::Primary);
         let replica = mirrored.then(|| disk.replica.unwrap_or(Replica::Secondary));
         let reserve =
             move |view: &mut View<'_, '_>, node: &str| view.reserve(node, uuid, size, replica);
@@ -154,7 +157,8 @@ impl FakeStorage {
             let path = self.place().into();
             return Err(StorageError::NoSpace { path, size: added, source: None });
         }
-        let (uuid, size) = (disk.uuid, disk.size);
+        let uuid = disk.uuid;
+        let size = disk.size;
         self.effect(FakeStoreEffect::Grow, uuid, move |view, node| {
             view.change(node, uuid, |record| record.size = record.size.max(size))
         })
@@ -191,7 +195,8 @@ impl FakeStorage {
         let opened = opened
             .map_err(|source| StorageError::NoThread { attempt: "read an image", source })??;
         opened.check_fits(self.existing(disk).await?.size.bytes())?;
-        let (uuid, image) = (disk.uuid, image.display().to_string());
+        let uuid = disk.uuid;
+        let image = image.display().to_string();
         self.effect(FakeStoreEffect::WriteImage, uuid, move |view, node| {
             view.write_image(node, uuid, &image)
         })
@@ -221,7 +226,8 @@ impl FakeStorage {
     /// How a replica stands, which must be there.
     async fn replica(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
         self.existing(disk).await?;
-        let (node, uuid) = (self.node.clone(), disk.uuid);
+        let node = self.node.clone();
+        let uuid = disk.uuid;
         let replica = self
             .world
             .work(move |view| {
@@ -248,7 +254,8 @@ impl FakeStorage {
         disk: &Volume,
         change: &ReplicaChange,
     ) -> Result<(), StorageError> {
-        let (uuid, effect) = (disk.uuid, FakeStoreEffect::SetRole);
+        let uuid = disk.uuid;
+        let effect = FakeStoreEffect::SetRole;
         match change {
             ReplicaChange::Connect | ReplicaChange::Verify => {
                 self.existing(disk).await?;
@@ -283,7 +290,8 @@ impl FakeStorage {
         effect: FakeStoreEffect,
     ) -> Result<(), StorageError> {
         let own = self.existing(disk).await?.replica;
-        let (node, uuid) = (self.node.clone(), disk.uuid);
+        let node = self.node.clone();
+        let uuid = disk.uuid;
         if let Some(trouble) = own.filter(|it| !it.is_used()).and_then(FakeReplica::known_trouble)
             && role == MirrorRole::Shared
         {

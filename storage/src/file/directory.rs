@@ -58,7 +58,9 @@ impl Directory {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        let (path, base, disk) = (place, directory.path, disk.clone());
+        let path = place;
+        let base = directory.path;
+        let disk = disk.clone();
         Ok(Place { path, base, disk, size_bytes })
     }
 

@@ -97,7 +97,8 @@ mod tests {
     fn a_directory_is_the_one_that_was_marked_or_refused() {
         let dir = tempfile::tempdir().expect("tempdir");
         let shared = dir.path().join("shared");
-        let (ours, others) = (SharedMark::new("a"), SharedMark::new("b"));
+        let ours = SharedMark::new("a");
+        let others = SharedMark::new("b");
         let missing = ours.check(&shared).expect_err("nobody has marked it");
         assert!(matches!(missing, StorageError::NotMounted { .. }), "{missing}");
         ours.put(&shared).expect("marked");

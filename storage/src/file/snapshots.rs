@@ -56,7 +56,9 @@ impl Place {
 
     /// The disk, and the file of its snapshot unless that is a clone of it already.
     fn begin_snapshot(&self, id: SnapshotUuid) -> Result<Option<(File, File)>, StorageError> {
-        let (bytes, disk, path) = (self.actual_bytes()?, self.open_disk(false)?, self.snapshot(id));
+        let bytes = self.actual_bytes()?;
+        let disk = self.open_disk(false)?;
+        let path = self.snapshot(id);
         let failed = || self.no_space_or("create", &path);
         let file = durable::create_dir(&self.snapshots()).and_then(|()| create(&path));
         let file = file.map_err(failed())?;
@@ -91,7 +93,8 @@ impl Place {
     /// The new file is made beside the disk and replaces it as a whole. Without `replaces`, this
     /// only finds out whether that is possible.
     fn restore(&self, id: SnapshotUuid, replaces: bool) -> Result<(), StorageError> {
-        let (snapshot, temporary) = (self.open_snapshot(id)?, self.temporary()?);
+        let snapshot = self.open_snapshot(id)?;
+        let temporary = self.temporary()?;
         let failed = || self.no_space_or("write", &temporary);
         let write = || {
             let directory = self.path.parent().unwrap_or(&self.base);

@@ -12,7 +12,9 @@ use sha2::{Digest, Sha256, Sha512};
 const PIECE_BYTES: usize = 256 * 1024;
 
 fn digest<D: Digest>(file: &File) -> io::Result<String> {
-    let (mut sum, mut piece, mut done) = (D::new(), vec![0; PIECE_BYTES], 0);
+    let mut sum = D::new();
+    let mut piece = vec![0; PIECE_BYTES];
+    let mut done = 0;
     loop {
         let n_bytes = file.read_at(&mut piece, done)?;
         if n_bytes == 0 {
@@ -67,7 +69,9 @@ mod tests {
 
     #[test]
     fn the_lists_of_debian_ubuntu_and_fedora_are_read() {
-        let (long, short, other) = ("a".repeat(128), "b".repeat(64), "c".repeat(64));
+        let long = "a".repeat(128);
+        let short = "b".repeat(64);
+        let other = "c".repeat(64);
         for (line, sum) in [
             (format!("{long}  a.img"), &long),
             (format!("{short} *a.img\r"), &short),

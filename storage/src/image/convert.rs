@@ -107,7 +107,8 @@ impl ImageFile {
     fn unpack_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
         let (program, mut content) = self.unpack()?;
         let progress = program.progress();
-        let (mut done, mut piece) = (0_u64, vec![0; PIECE_BYTES]);
+        let mut done = 0_u64;
+        let mut piece = vec![0; PIECE_BYTES];
         loop {
             let n_bytes = read_full(&mut content, &mut piece).map_err(self.unreadable())?;
             if n_bytes == 0 {
@@ -159,12 +160,14 @@ impl ImageFile {
     /// QEMU sees the image and the disk as remote ones, and nothing else.
     fn convert_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         let pair = || UnixStream::pair().map_err(self.unreadable());
-        let ((image, image_end), (target, target_end)) = (pair()?, pair()?);
+        let (image, image_end) = pair()?;
+        let (target, target_end) = pair()?;
         let source = source_options(self.format());
         let arguments = ["convert", "-n", &source, "--target-image-opts", TARGET_OPTIONS];
         let program = self.start(&arguments, image_end.into(), target_end.into())?;
         let progress = program.progress();
-        let (writer, length) = (&disk.writer, self.disk_bytes());
+        let writer = &disk.writer;
+        let length = self.disk_bytes();
         let written = Written { writer, length, error: Mutex::default() };
         let read = Source { image: self, is_cut_off: AtomicBool::new(false) };
         let (of_image, of_disk) = std::thread::scope(|scope| {

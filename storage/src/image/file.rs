@@ -127,7 +127,8 @@ impl ImageFile {
 
     /// Whether a disk of this size is large enough.
     pub(crate) fn check_fits(&self, disk_bytes: u64) -> Result<(), StorageError> {
-        let (path, image_bytes) = (self.path.clone(), self.disk_bytes);
+        let path = self.path.clone();
+        let image_bytes = self.disk_bytes;
         match image_bytes <= disk_bytes {
             true => Ok(()),
             false => Err(StorageError::ImageTooLarge { path, image_bytes, disk_bytes }),

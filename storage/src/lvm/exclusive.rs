@@ -27,7 +27,8 @@ fn choose(
     all.retain(|it| it.vg_name == name.group && it.is_vacant() && it.pv_free >= each.bytes());
     all.sort_by_key(|it| it.pv_free);
     if all.len() < wanted as usize {
-        let (group, found) = (name.group.to_owned(), all.len());
+        let group = name.group.to_owned();
+        let found = all.len();
         return Err(StorageError::NoSpindles { group, wanted, each, found });
     }
     Ok(all.into_iter().take(wanted as usize).map(|it| it.pv_name).collect())
@@ -40,7 +41,8 @@ impl LvmStorage {
         spindles: u32,
         tag: &str,
     ) -> Result<(), StorageError> {
-        let (name, _turn) = (name_of(disk)?, self.choosing.lock().await);
+        let name = name_of(disk)?;
+        let _turn = self.choosing.lock().await;
         let devices = choose(self.tools.devices().await?, name, disk.size, spindles)?;
         self.tools.create_on(name, disk.size, &devices, tag).await
     }

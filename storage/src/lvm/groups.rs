@@ -92,7 +92,8 @@ impl VolumeGroups for LvmStorage {
 
 /// LVM has a row for each segment, with all its devices: `/dev/sdb(0),/dev/sdc(0)`.
 fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
-    let (mut parts, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut parts = Vec::new();
+    let mut seen = BTreeSet::new();
     for segment in segments {
         let LogicalVolume {
             vg_name, lv_name, lv_size, lv_health_status, mut devices, pool_lv, ..

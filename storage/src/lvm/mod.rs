@@ -92,7 +92,8 @@ impl LvmStorage {
 
     /// The volume of a disk as it was created, if it exists.
     async fn created(&self, disk: &Volume) -> Result<Option<Allocated>, StorageError> {
-        let (name, stripes) = (name_of(disk)?, stripes_of(disk));
+        let name = name_of(disk)?;
+        let stripes = stripes_of(disk);
         let Some(found) = self.tools.find(name).await? else { return Ok(None) };
         let rounding = found.vg_extent_size * u64::from(stripes);
         let sizes = disk.size.bytes()..disk.size.bytes() + rounding;
@@ -109,7 +110,8 @@ impl LvmStorage {
         }
         // Each of LVM's commands scans all devices, so the usual case needs only one. If the volume
         // is there, an earlier attempt has made it, and this one has failed.
-        let (name, made) = (name_of(disk)?, self.make_volume(new).await);
+        let name = name_of(disk)?;
+        let made = self.make_volume(new).await;
         if matches!(made, Ok(true)) {
             return Ok(Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false });
         }
@@ -121,8 +123,9 @@ impl LvmStorage {
 
     /// Returns whether the volume is known to have exactly the size of the disk.
     async fn make_volume(&self, new: &DiskCreate) -> Result<bool, StorageError> {
-        let (disk, name, tag) =
-            (&new.disk, name_of(&new.disk)?, format!("{OWNER_TAG}{}", new.owner));
+        let disk = &new.disk;
+        let name = name_of(&new.disk)?;
+        let tag = format!("{OWNER_TAG}{}", new.owner);
         if let Some(spindles) = disk.location.spindles() {
             return self.create_exclusive(disk, spindles, &tag).await.map(|()| false);
         }
@@ -148,7 +151,8 @@ impl LvmStorage {
             return Ok(());
         }
         let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
-        let (old, new) = (name_of(&before)?, name_of(&rename.disk)?);
+        let old = name_of(&before)?;
+        let new = name_of(&rename.disk)?;
         let found = self.tools.find(old).await?.ok_or_else(|| missing(&before, old))?;
         if found.lv_device_open {
             return Err(StorageError::InUse { name: old.to_string() });
@@ -172,7 +176,8 @@ impl LvmStorage {
     /// Whether the disk has its new name, and nothing has the old one.
     async fn is_renamed(&self, rename: &DiskRename) -> Result<bool, StorageError> {
         let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
-        let (old, new) = (name_of(&before)?, name_of(&rename.disk)?);
+        let old = name_of(&before)?;
+        let new = name_of(&rename.disk)?;
         let Some(found) = self.tools.find(new).await? else { return Ok(false) };
         if rename.from == rename.disk.location {
             // Only the owner changes.

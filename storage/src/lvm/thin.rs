@@ -49,7 +49,8 @@ impl ThinStorage {
 
     /// The pool of a group, ready for guests.
     async fn pool(&self, group: &str) -> Result<LogicalVolume, StorageError> {
-        let (tools, name) = (&self.0.tools, Name { group, volume: THIN_POOL });
+        let tools = &self.0.tools;
+        let name = Name { group, volume: THIN_POOL };
         let why =
             format!("there is no thin pool {name}; create it with `lvcreate -T -L SIZE {name}`");
         let pool = tools.find(name).await?.filter(LogicalVolume::is_thin_pool);
@@ -109,7 +110,8 @@ impl Storage for ThinStorage {
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
-            let (disk, name) = (&new.disk, name_of(&new.disk)?);
+            let disk = &new.disk;
+            let name = name_of(&new.disk)?;
             if disk.size.0 == 0 {
                 return Err(StorageError::BadSize { size: disk.size });
             }
@@ -127,7 +129,9 @@ impl Storage for ThinStorage {
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
-            let (tools, group, prefix) = (&self.0.tools, name_of(disk)?.group, beside(disk, ""));
+            let tools = &self.0.tools;
+            let group = name_of(disk)?.group;
+            let prefix = beside(disk, "");
             for it in tools.health().await? {
                 if it.vg_name == group && it.lv_name.starts_with(&prefix) {
                     tools.remove(Name { group, volume: &it.lv_name }).await?;
@@ -179,7 +183,8 @@ impl Storage for ThinStorage {
 impl Grow for ThinStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
-            let (name, mut reads_as_zeros) = (name_of(disk)?, false);
+            let name = name_of(disk)?;
+            let mut reads_as_zeros = false;
             if let Some(old) = self.size(disk).await?.filter(|bytes| *bytes < disk.size.bytes()) {
                 reads_as_zeros =
                     self.check_room(name, MiB(disk.size.0 - MiB::whole(old).0)).await?;
@@ -198,7 +203,9 @@ impl crate::Snapshot for ThinStorage {
     ) -> Done<'a, Volume> {
         Box::pin(async move {
             let snapshot = disk.snapshot(id).ok_or(StorageError::NoSnapshots(disk.template()))?;
-            let (tools, origin, name) = (&self.0.tools, name_of(disk)?, name_of(&snapshot)?);
+            let tools = &self.0.tools;
+            let origin = name_of(disk)?;
+            let name = name_of(&snapshot)?;
             if tools.find(name).await?.is_none() {
                 check_holds(disk, self.size(disk).await?)?;
                 self.check_room(origin, MiB(1)).await?;
@@ -236,9 +243,12 @@ impl KeptSnapshots for ThinStorage {
 
     fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
         Box::pin(async move {
-            let (tools, own, volume) = (&self.0.tools, name_of(disk)?, beside(disk, id));
+            let tools = &self.0.tools;
+            let own = name_of(disk)?;
+            let volume = beside(disk, id);
             let name = Name { volume: &volume, ..own };
-            let (index, place) = (disk.index, format!("volume {name}"));
+            let index = disk.index;
+            let place = format!("volume {name}");
             tools.find(name).await?.ok_or(StorageError::SnapshotMissing { index, place })?;
             match tools.find(own).await?.is_some_and(|it| it.lv_device_open) {
                 true => Err(StorageError::InUse { name: own.to_string() }),
@@ -250,9 +260,13 @@ impl KeptSnapshots for ThinStorage {
     /// LVM's own way back, `lvconvert --merge`, would use the snapshot up.
     fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
         Box::pin(async move {
-            let (tools, disk, own) = (&self.0.tools, &new.disk, name_of(&new.disk)?);
-            let (from, to) = (beside(disk, id), beside(disk, REVERTING));
-            let (from, to) = (Name { volume: &from, ..own }, Name { volume: &to, ..own });
+            let tools = &self.0.tools;
+            let disk = &new.disk;
+            let own = name_of(&new.disk)?;
+            let from = beside(disk, id);
+            let to = beside(disk, REVERTING);
+            let from = Name { volume: &from, ..own };
+            let to = Name { volume: &to, ..own };
             tools.remove(to).await?;
             tools.clone_thin(from, to.volume, Some(&format!("{OWNER_TAG}{}", new.owner))).await?;
             if tools.find(to).await?.is_some_and(|it| it.lv_size < disk.size.bytes()) {
@@ -277,7 +291,8 @@ fn volume_of(disk: &Volume, mark: &str) -> String {
 impl Marks for ThinStorage {
     fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
         Box::pin(async {
-            let (group, prefix) = (name_of(disk)?.group, volume_of(disk, ""));
+            let group = name_of(disk)?.group;
+            let prefix = volume_of(disk, "");
             let own = self.0.tools.health().await?.into_iter().filter(|it| it.vg_name == group);
             Ok(own.filter_map(|it| Some(it.lv_name.strip_prefix(&prefix)?.to_owned())).collect())
         })
@@ -310,10 +325,12 @@ impl Marks for ThinStorage {
         marks: [&'a str; 2],
     ) -> Done<'a, Vec<std::ops::Range<u64>>> {
         Box::pin(async move {
-            let (own, mut ids) = (name_of(disk)?, [0; 2]);
+            let own = name_of(disk)?;
+            let mut ids = [0; 2];
             for (id, mark) in ids.iter_mut().zip(marks) {
                 let name = Name { volume: &volume_of(disk, mark), ..own };
-                let (index, place) = (disk.index, format!("volume {name}"));
+                let index = disk.index;
+                let place = format!("volume {name}");
                 let found = self.0.tools.find(name).await?;
                 *id = found.ok_or(StorageError::SnapshotMissing { index, place })?.thin_id;
             }

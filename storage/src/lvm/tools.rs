@@ -202,7 +202,8 @@ impl Tools {
         size: MiB,
         tag: &str,
     ) -> Result<(), StorageError> {
-        let (bytes, pool) = (format!("{}b", size.bytes()), format!("{}/{THIN_POOL}", name.group));
+        let bytes = format!("{}b", size.bytes());
+        let pool = format!("{}/{THIN_POOL}", name.group);
         let arguments = ["-y", "-T", &pool, "-V", &bytes, "-n", name.volume, "--addtag", tag];
         self.run("lvcreate", arguments).await.map(drop).map_err(failed("create", &name))
     }
@@ -321,7 +322,8 @@ impl Tools {
         devices: &[String],
         tag: &str,
     ) -> Result<(), StorageError> {
-        let (bytes, stripes) = (format!("{}b", size.bytes()), devices.len().to_string());
+        let bytes = format!("{}b", size.bytes());
+        let stripes = devices.len().to_string();
         let own = ["-y", "-Wy", "-Zy", "-i", &stripes, "-L", &bytes, "-n", name.volume];
         let rest = ["--addtag", tag, name.group].into_iter().chain(devices.iter().map(|it| &**it));
         self.run("lvcreate", own.into_iter().chain(rest))
@@ -338,7 +340,8 @@ impl Tools {
         size: MiB,
         devices: &[String],
     ) -> Result<(), StorageError> {
-        let (bytes, place) = (format!("{}b", size.bytes()), name.to_string());
+        let bytes = format!("{}b", size.bytes());
+        let place = name.to_string();
         for policy in ["contiguous", "cling", "normal"] {
             let arguments = ["-y", "--alloc", policy, "-L", &bytes, &place];
             let devices = devices.iter().map(String::as_str);
@@ -358,7 +361,8 @@ impl Tools {
         name: &str,
         size: MiB,
     ) -> Result<(), StorageError> {
-        let (bytes, place) = (format!("{}b", size.bytes()), origin.to_string());
+        let bytes = format!("{}b", size.bytes());
+        let place = origin.to_string();
         match self.run("lvcreate", ["-y", "-s", "-pr", "-L", &bytes, "-n", name, &place]).await {
             Ok(_) => Ok(()),
             Err(error) if says(&error, "nsufficient") => {

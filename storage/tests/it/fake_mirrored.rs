@@ -28,8 +28,8 @@ impl Pair {
 
     fn without_disk() -> Self {
         let world = FakeStore::in_memory();
-        let (one, two) =
-            (FakeStorage::mirrored(&world, "node1"), FakeStorage::mirrored(&world, "node2"));
+        let one = FakeStorage::mirrored(&world, "node1");
+        let two = FakeStorage::mirrored(&world, "node2");
         let disk = Volume {
             uuid: DiskUuid(Uuid::from_u128(7)),
             instance: InstanceUuid(Uuid::nil()),

@@ -296,7 +296,8 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
     let node = |blocking: Arc<dyn Blocking>| {
         FileStorage::shared(bench.directory(), blocking).expect("absolute")
     };
-    let (first, second) = (node(Arc::new(Inline)), node(Arc::new(Pool)));
+    let first = node(Arc::new(Inline));
+    let second = node(Arc::new(Pool));
     first.create(&new_disk(&disk)).await.expect("has room");
     writer().write_image(&first, &disk, &image).await.expect("written");
     // Told again to another node, it is the same disk and not an empty one.

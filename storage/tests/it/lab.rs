@@ -43,11 +43,14 @@ impl LabBench {
     }
 
     fn locate(&self, uuid: Uuid) -> DiskLocation {
-        let (group, name) = (self.group.clone(), format!("{uuid}.disk0"));
+        let group = self.group.clone();
+        let name = format!("{uuid}.disk0");
         match self.template {
             DiskTemplate::Thin => DiskLocation::Thin { group, name },
             DiskTemplate::Rbd => {
-                let (pool, namespace, user) = ("rbd".into(), "guests".into(), "admin".into());
+                let pool = "rbd".into();
+                let namespace = "guests".into();
+                let user = "admin".into();
                 DiskLocation::Rbd { pool, namespace, name, user, userspace: false }
             }
             DiskTemplate::Gluster => {
@@ -78,7 +81,8 @@ impl LabBench {
                     addresses: ["127.0.0.1".into(), "127.0.0.2".into()],
                     ..DrbdLink::default()
                 });
-                let (meta_group, meta_name) = (group.clone(), format!("{name}_meta"));
+                let meta_group = group.clone();
+                let meta_name = format!("{name}_meta");
                 DiskLocation::Drbd { group, name: name + "_data", meta_group, meta_name, link }
             }
         }
@@ -87,7 +91,9 @@ impl LabBench {
 
 impl Bench for LabBench {
     fn storage(&self) -> Arc<dyn Storage> {
-        let (runner, pool, own) = (Arc::new(RealRunner), Arc::new(Pool), self.dir.path());
+        let runner = Arc::new(RealRunner);
+        let pool = Arc::new(Pool);
+        let own = self.dir.path();
         let lvm = Arc::new(LvmStorage::new(runner.clone()));
         match self.template {
             DiskTemplate::Thin => Arc::new(ThinStorage::new(lvm)),
@@ -104,9 +110,10 @@ impl Bench for LabBench {
     }
 
     fn disk(&mut self, size: MiB) -> Volume {
-        let (uuid, instance) = (DiskUuid(Uuid::new_v4()), InstanceUuid(Uuid::nil()));
-        let (mode, replica) =
-            (DiskMode::Rw, self.template.is_mirrored().then_some(Replica::Primary));
+        let uuid = DiskUuid(Uuid::new_v4());
+        let instance = InstanceUuid(Uuid::nil());
+        let mode = DiskMode::Rw;
+        let replica = self.template.is_mirrored().then_some(Replica::Primary);
         Volume {
             uuid,
             instance,

@@ -153,7 +153,8 @@ impl Cluster {
 
     pub(crate) fn init(&self) -> Finished {
         let node = self.node(1);
-        let (disks, shared) = (self.disks(), self.shared_disks());
+        let disks = self.disks();
+        let shared = self.shared_disks();
         let pool = self.pool.to_string();
         let words = [
             "cluster",
@@ -341,7 +342,8 @@ impl Cluster {
 
     /// Runs a command on a machine that is no node, asked of whoever has this address.
     pub(crate) fn ask_outside(&self, address: &str, words: &[&str]) -> Finished {
-        let (endpoint, state_dir) = (Machines::endpoint_at(address), &self.node(1).state_dir);
+        let endpoint = Machines::endpoint_at(address);
+        let state_dir = &self.node(1).state_dir;
         let mut all = self.through(0);
         let to = ["--state-dir", path(state_dir), "--endpoint", &endpoint];
         all.extend([&[GANTRY], words, &to].concat().into_iter().map(OsString::from));
@@ -350,7 +352,8 @@ impl Cluster {
 
     /// Runs a command as another user, which only root can do.
     pub(crate) fn gantry_as(&self, uid: u32, words: &[&str]) -> Finished {
-        let (user, group) = (format!("--reuid={uid}"), format!("--regid={uid}"));
+        let user = format!("--reuid={uid}");
+        let group = format!("--regid={uid}");
         let mut all = vec!["setpriv", &user, &group, "--clear-groups", GANTRY];
         all.extend(words);
         all.extend(["--state-dir", path(&self.node(1).state_dir)]);

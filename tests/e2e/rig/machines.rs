@@ -48,7 +48,9 @@ impl Machines {
     }
 
     fn plug_in(&self, node: usize) {
-        let (switch, name, port) = (self.name(0), self.name(node), format!("port{node}"));
+        let switch = self.name(0);
+        let name = self.name(node);
+        let port = format!("port{node}");
         let address = format!("10.77.0.{node}/24");
         self.change(&["netns", "add", &name]);
         let cable = ["link", "add", &port, "type", "veth", "peer", "name", INTERFACE];

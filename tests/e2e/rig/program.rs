@@ -42,7 +42,8 @@ impl Program {
         stdin: Option<&Path>,
     ) -> Self {
         let (program, args) = words.split_first().expect("a program");
-        let (stdout, stderr) = (place.fresh_file("out"), place.fresh_file("err"));
+        let stdout = place.fresh_file("out");
+        let stderr = place.fresh_file("err");
         let input = match stdin {
             Some(path) => Stdio::from(File::open(path).expect("its input")),
             None => Stdio::null(),

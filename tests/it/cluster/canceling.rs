@@ -139,7 +139,8 @@ fn cancel_with_crash(at: Option<usize>) -> Vec<String> {
         let mut cluster = SimCluster::new(7, 2).await;
         let (holder, waiters) = set_up(&cluster, 1).await;
         cluster.arm(CrashPlan { victim: LEADER, at, acts_itself: false });
-        let (client, waiter) = (cluster.client(), waiters[0]);
+        let client = cluster.client();
+        let waiter = waiters[0];
         let asker = client.clone();
         let answer = tokio::task::spawn_local(async move { asker.cancel_job(waiter, false).await });
         if at.is_some() {

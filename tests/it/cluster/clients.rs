@@ -37,7 +37,8 @@ fn every_candidate_takes_every_command_for_every_other() {
         cluster.until_holders(3, 0).await;
         for door in 1..=3 {
             let on = MachineNumber(door % 3 + 1);
-            let (client, name) = (cluster.client_at(MachineNumber(door)), format!("web{door}"));
+            let client = cluster.client_at(MachineNumber(door));
+            let name = format!("web{door}");
             client.done(ops::create(&name, on)).await;
             client.done(ops::reboot(&name, gantry_model::opcodes::RebootType::Hard)).await;
             let names = client.query(Resource::Instance, &["name"], &[]).await.expect("a table");

@@ -44,7 +44,8 @@ fn run(seed: u64) -> Seen {
 
 #[test]
 fn one_seed_gives_one_run_and_another_seed_another() {
-    let (first, again) = (run(7), run(7));
+    let first = run(7);
+    let again = run(7);
     assert!(first.trace.len() > 50, "{}", first.trace.len());
     let differs = first.trace.iter().zip(&again.trace).position(|(a, b)| a != b);
     if let Some(at) = differs {

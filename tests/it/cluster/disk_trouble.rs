@@ -57,7 +57,8 @@ impl Case {
     }
 
     fn begin(&self, cluster: &SimCluster) -> tokio::task::JoinHandle<JobStatus> {
-        let (client, op) = (cluster.client(), self.op.clone());
+        let client = cluster.client();
+        let op = self.op.clone();
         tokio::task::spawn_local(async move { client.submit_and_wait(op).await.status })
     }
 
@@ -93,7 +94,8 @@ impl Case {
     /// From effect number `at` on, the guest writes at every effect, and no write crosses the link.
     async fn cut(&self, at: usize) {
         let cluster = self.set_up().await;
-        let (guests, disks) = (cluster.guests().clone(), cluster.disks().clone());
+        let guests = cluster.guests().clone();
+        let disks = cluster.disks().clone();
         let passed = AtomicUsize::new(0);
         let hook = Arc::new(move || {
             let step = async {

@@ -46,7 +46,8 @@ fn another_takes_over_from_a_master_with_a_full_disk_and_nobody_is_refused() {
         let mut cluster = three(82).await;
         cluster.fill_log_disk(FIRST, Some(0));
         // One asks the node with the full disk, the other one that follows it.
-        let (there, elsewhere) = (cluster.client_at(FIRST), cluster.client_at(SECOND));
+        let there = cluster.client_at(FIRST);
+        let elsewhere = cluster.client_at(SECOND);
         let submitted = futures_util::future::join(
             there.submit_one(ops::create("web1", SECOND)),
             elsewhere.submit_one(ops::create("web2", THIRD)),

@@ -178,7 +178,8 @@ fn run_with_crash(at: Option<usize>) -> Vec<String> {
             cluster.scripts(OTHER).put(directory, "10-script", None);
         }
         cluster.arm(CrashPlan { victim: MASTER, at, acts_itself: false });
-        let (client, start) = (cluster.client(), ops::startup("web1"));
+        let client = cluster.client();
+        let start = ops::startup("web1");
         let job = tokio::task::spawn_local(async move { client.submit_and_wait(start).await });
         let (end, points) = match at {
             None => {

@@ -78,7 +78,8 @@ fn every_later_opcode_that_would_end_the_guest_sooner_wins_over_the_first() {
 fn a_later_request_with_more_patience_or_that_only_tries_changes_nothing() {
     simulate(async {
         let (cluster, _) = with_deaf_guest().await;
-        let (client, begun) = (cluster.client(), Instant::now());
+        let client = cluster.client();
+        let begun = Instant::now();
         let first = client.submit_one(shutdown(60)).await;
         until_it_waits(&cluster).await;
         let common = OpCommon { dry_run: true, ..OpCommon::default() };

@@ -71,7 +71,8 @@ fn jobs_on_different_instances_run_at_the_same_time() {
 fn a_node_that_keeps_a_job_waiting_is_marked_offline_by_force() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let (node, client) = (MachineNumber(2), cluster.client());
+        let node = MachineNumber(2);
+        let client = cluster.client();
         let job = client.submit_one(ops::delay_on(node, 3_600_000)).await;
         cluster.wait_for_state("it acts", |state| state.locks.contains_key(&job)).await;
         let offline = |force| {

@@ -111,13 +111,15 @@ fn nodes_create_their_instances_at_the_same_time() {
             let cluster = SimCluster::with_pool(1, 3, 1).await;
             cluster.disks().injector().set_latency(Duration::from_secs(1));
             let create = |n| ops::create(&format!("web{n}"), MachineNumber(1 + n % n_nodes));
-            let (client, begun) = (cluster.client(), tokio::time::Instant::now());
+            let client = cluster.client();
+            let begun = tokio::time::Instant::now();
             for job in client.submit_ops((0..12).map(create)).await.expect("accepted") {
                 client.wait(job).await.expect_success();
             }
             begun.elapsed()
         })
     };
-    let (on_one, on_three) = (took(1), took(3));
+    let on_one = took(1);
+    let on_three = took(3);
     assert!(on_three * 5 < on_one * 2, "{on_three:?} on three nodes, {on_one:?} on one");
 }

@@ -20,7 +20,8 @@ fn a_plan_says_what_the_job_then_does_and_changes_nothing() {
         client.done(ops::create("web1", MachineNumber(2))).await;
         client.done(ops::shutdown("web1")).await;
         cluster.wait_until_idle().await;
-        let (before, last_job) = (cluster.state().instances.clone(), cluster.state().last_job);
+        let before = cluster.state().instances.clone();
+        let last_job = cluster.state().last_job;
         let plan = client.plan(job(ops::startup("web1"))).await.expect("it can be started");
         assert_eq!(cluster.state().last_job, last_job, "no job was made");
         assert_eq!(cluster.state().instances, before);
@@ -62,7 +63,8 @@ fn what_would_be_refused_is_refused() {
 fn a_reader_plans_only_with_what_is_in_the_configuration() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
-        let (node, client) = (MachineNumber(2), cluster.client());
+        let node = MachineNumber(2);
+        let client = cluster.client();
         client.done(ops::create("web1", node)).await;
         client.done(ops::shutdown("web1")).await;
         let mut hvparams = GivenParams::default();

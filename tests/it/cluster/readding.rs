@@ -104,7 +104,8 @@ fn a_directory_with_the_state_of_a_node_is_for_that_node_alone() {
         };
         let new = token(THIRD, None).await;
         let again = token(SECOND, Some(Box::default())).await;
-        let (first, second) = (cluster.node(FIRST), cluster.node(SECOND));
+        let first = cluster.node(FIRST);
+        let second = cluster.node(SECOND);
         for (token, kept) in [(&new, second), (&again, first)] {
             let mut request = cluster.join_request(token, 7);
             let ours = cluster.state().cluster.as_ref().expect("there is one").uuid;

@@ -15,7 +15,8 @@ const SECOND: MachineNumber = MachineNumber(2);
 /// Each node has 48 GiB free, and room for two of these.
 fn large(name: &str) -> InstanceCreate {
     let mut op = ops::create(name, SECOND);
-    (op.beparams.minmem, op.beparams.maxmem) = (Some(20 * 1024), Some(20 * 1024));
+    op.beparams.minmem = Some(20 * 1024);
+    op.beparams.maxmem = Some(20 * 1024);
     op
 }
 

@@ -57,9 +57,12 @@ fn entry<M: Message>(to: &ActorPath) -> Entry {
 
 /// Every message of the cluster, with a receiver that has it in its protocol.
 fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Vec<Entry> {
-    let (to, locks) = (cluster_path(), locks_path());
-    let (second, guest) = (cluster.node(MachineNumber(2)), instance_path(instance));
-    let (node, master_ip) = (node_path(second), master_ip_path(second));
+    let to = cluster_path();
+    let locks = locks_path();
+    let second = cluster.node(MachineNumber(2));
+    let guest = instance_path(instance);
+    let node = node_path(second);
+    let master_ip = master_ip_path(second);
     let all = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
@@ -144,7 +147,8 @@ fn messages_of_the_gateway(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
 }
 
 fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
-    let (to, node) = (cluster_path(), node_path(cluster.node(MachineNumber(2))));
+    let to = cluster_path();
+    let node = node_path(cluster.node(MachineNumber(2)));
     [
         entry::<QueryHoldings>(&to),
         entry::<HandOver>(&to),
@@ -207,7 +211,8 @@ async fn check(cluster: &SimCluster, role: Role, door: MachineNumber, entries: &
     let client = cluster.client_as(role, door);
     for entry in entries {
         let answer = client.send(envelope(entry)).await;
-        let (name, to) = (entry.name, &entry.to);
+        let name = entry.name;
+        let to = &entry.to;
         let forbidden =
             matches!(&answer, Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })));
         let understood =
@@ -255,7 +260,8 @@ fn keys_that_were_copied_from_a_removed_node_open_nothing_anywhere() {
     simulate(async {
         let mut cluster = SimCluster::with_pool(1, 4, 3).await;
         cluster.until_holders(3, 0).await;
-        let (removed, seen) = (MachineNumber(3), MachineNumber(2));
+        let removed = MachineNumber(3);
+        let seen = MachineNumber(2);
         cluster.client().done(ops::create("web1", seen)).await;
         let instance = cluster.client().instance_uuid("web1").await.expect("it exists");
         cluster.client().done(ops::remove_node(removed)).await;
@@ -424,7 +430,8 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
 fn opcodes_of_networks() -> Vec<(&'static str, Value)> {
     let in_group = json!({ "network_name": "net1", "group_name": "default" });
     let mut connect = in_group.clone();
-    (connect["network_mode"], connect["network_link"]) = (json!("bridged"), json!("br1"));
+    connect["network_mode"] = json!("bridged");
+    connect["network_link"] = json!("br1");
     vec![
         ("NETWORK_ADD", json!({ "network_name": "net1", "network": "10.0.0.0/29" })),
         ("NETWORK_CONNECT", connect),
@@ -437,7 +444,8 @@ fn opcodes_of_networks() -> Vec<(&'static str, Value)> {
 
 fn opcodes_as_structs() -> Vec<OpCode> {
     let on = MachineNumber(2);
-    let (object, tags) = (TagObject::Cluster, vec!["owner:nobody".to_owned()]);
+    let object = TagObject::Cluster;
+    let tags = vec!["owner:nobody".to_owned()];
     let node_add = NodeAdd {
         cpu_level: 0,
         node_name: ops::node_name(MachineNumber(3)),

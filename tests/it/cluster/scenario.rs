@@ -140,7 +140,8 @@ impl Scenario {
 
     /// Begins the operation; its client waits for the end, whatever happens.
     pub(crate) fn begin(&self, cluster: &SimCluster) -> JoinHandle<JobEnd> {
-        let (client, op) = (cluster.client(), self.op());
+        let client = cluster.client();
+        let op = self.op();
         tokio::task::spawn_local(async move { client.submit_and_wait(op).await })
     }
 

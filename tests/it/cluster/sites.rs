@@ -26,7 +26,8 @@ async fn three_sites(seed: u64) -> SimCluster {
     let mut cluster = SimCluster::build(seed, 7, network, 7).await;
     cluster.until_holders(5, 2).await;
     for site in [1, 2] {
-        let (name, client) = (format!("site{site}"), cluster.client());
+        let name = format!("site{site}");
+        let client = cluster.client();
         let nodes = Vec::from_iter(machines(site).map(ops::node_name));
         client.done(op(&json!({ "OP_ID": "OP_GROUP_ADD", "group_name": name }))).await;
         let assign = "OP_GROUP_ASSIGN_NODES";
@@ -48,8 +49,8 @@ fn any_site_can_be_cut_off_while_its_guests_keep_running() {
             let cluster = three_sites(2700 + lost as u64).await;
             let others = || (0..SITES.len()).filter(|site| *site != lost).flat_map(machines);
             let links = || machines(lost).flat_map(|one| others().map(move |other| (one, other)));
-            let (there, here) =
-                (machines(lost).next().expect("one"), others().next().expect("one"));
+            let there = machines(lost).next().expect("one");
+            let here = others().next().expect("one");
             cluster.client().done(ops::create("far", there)).await;
             links().for_each(|(one, other)| cluster.partition(one, other));
             let leads = |cluster: &SimCluster| {

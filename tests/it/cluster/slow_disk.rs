@@ -48,7 +48,8 @@ fn jobs_go_on_and_end_once_when_commits_are_late() {
         // turn to be late.
         for n_entries in 1..12 {
             cluster.slow_flushes(leader, USUAL);
-            let (client, name) = (cluster.client(), format!("web{n_entries}"));
+            let client = cluster.client();
+            let name = format!("web{n_entries}");
             let late_after = cluster.state().revision.0 + n_entries;
             let op = ops::create(&name, MachineNumber(2));
             let job = tokio::task::spawn_local(async move { client.submit_and_wait(op).await });
@@ -73,7 +74,8 @@ fn jobs_go_on_and_end_once_when_commits_are_late() {
 fn a_holder_whose_disk_lags_behind_the_others_starts_after_a_crash_at_any_time() {
     for at_ms in [5, 25, 60, 110, 180, 300] {
         simulate(async move {
-            let (second, at) = (MachineNumber(2), Duration::from_millis(at_ms));
+            let second = MachineNumber(2);
+            let at = Duration::from_millis(at_ms);
             let mut cluster = SimCluster::with_pool(74, 3, 3).await;
             cluster.until_holders(3, 0).await;
             let client = cluster.client();

@@ -30,7 +30,8 @@ fn what_is_counted_back_is_the_job_that_was_meant_also_when_one_between_is_refus
         assert_eq!(refused, [false, true, false, true, true]);
         let text = answers[3].as_ref().expect_err("refused").one_line();
         assert!(text.starts_with("the job depends on one that was refused: "), "{text}");
-        let (first, third) = (*answers[0].as_ref().expect("ok"), *answers[2].as_ref().expect("ok"));
+        let first = *answers[0].as_ref().expect("ok");
+        let third = *answers[2].as_ref().expect("ok");
         client.wait(third).await.expect_success();
         let state = cluster.state();
         let record = state.jobs.get(&third).expect("submitted");
@@ -62,14 +63,16 @@ fn a_name_and_an_id_that_disagree_are_refused() {
     simulate(async {
         let cluster = SimCluster::new(1, 2).await;
         let client = cluster.client();
-        let (one, two) = (MachineNumber(1), MachineNumber(2));
+        let one = MachineNumber(1);
+        let two = MachineNumber(2);
         let state = cluster.state();
         let name = |machine| {
             let node = cluster.node(machine);
             let node = state.nodes.get(&node).expect("a node");
             (node.name.to_string(), node.uuid.to_string())
         };
-        let ((name_1, id_1), (_, id_2)) = (name(one), name(two));
+        let (name_1, id_1) = name(one);
+        let (_, id_2) = name(two);
         let on = |names: Value, ids: Value| {
             job(&json!({
                 "OP_ID": "OP_TEST_DELAY", "duration": 0.01, "on_nodes": names,
@@ -118,7 +121,8 @@ fn an_id_is_compared_again_when_the_job_runs() {
 #[test]
 fn a_job_that_is_committed_when_its_client_has_given_up_never_begins() {
     simulate(async {
-        let (first, others) = (MachineNumber(1), [MachineNumber(2), MachineNumber(3)]);
+        let first = MachineNumber(1);
+        let others = [MachineNumber(2), MachineNumber(3)];
         let mut cluster = SimCluster::with_pool(91, 3, 3).await;
         cluster.until_holders(3, 0).await;
         let last = cluster.state().last_job;

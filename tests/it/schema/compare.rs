@@ -101,13 +101,15 @@ impl<'a> Walk<'a> {
     }
 
     fn schema(&mut self, path: &str, old: &'a Value, new: &'a Value) {
-        let (old_name, new_name) = (reference(old), reference(new));
+        let old_name = reference(old);
+        let new_name = reference(new);
         if let (Some(a), Some(b)) = (old_name, new_name)
             && !self.seen.insert((a.to_owned(), b.to_owned()))
         {
             return;
         }
-        let (old, new) = (resolve(self.old, old), resolve(self.new, new));
+        let old = resolve(self.old, old);
+        let new = resolve(self.new, new);
         match (old, new) {
             (Value::Object(old), Value::Object(new)) => self.object(path, old, new),
             (old, new) if old == new => {}
@@ -116,7 +118,8 @@ impl<'a> Walk<'a> {
     }
 
     fn object(&mut self, path: &str, old: &'a Map<String, Value>, new: &'a Map<String, Value>) {
-        let (old_variants, new_variants) = (self.variants(true, old), self.variants(false, new));
+        let old_variants = self.variants(true, old);
+        let new_variants = self.variants(false, new);
         match (old_variants, new_variants) {
             (Some(old), Some(new)) => return self.variant_lists(path, &old, &new),
             (None, None) => {}
@@ -144,8 +147,10 @@ impl<'a> Walk<'a> {
     }
 
     fn fields(&mut self, path: &str, old: &'a Map<String, Value>, new: &'a Map<String, Value>) {
-        let (old_fields, new_fields) = (properties(old), properties(new));
-        let (old_needs, new_needs) = (required(old), required(new));
+        let old_fields = properties(old);
+        let new_fields = properties(new);
+        let old_needs = required(old);
+        let new_needs = required(new);
         for (name, old_field) in &old_fields {
             let at = format!("{path}.{name}");
             let Some(new_field) = new_fields.get(name) else {

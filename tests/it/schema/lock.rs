@@ -97,7 +97,8 @@ fn check_released(released: &Value, formats: &Value) -> Result<(), String> {
     let all = released["formats"].as_object().expect("a lock has formats");
     for (name, old) in all {
         let version = |format: &Value| format["version"].as_u64().unwrap_or_default();
-        let (before, now) = (version(old), version(&formats["formats"][name]));
+        let before = version(old);
+        let now = version(&formats["formats"][name]);
         if now < before {
             return Err(format!("{name} was released with version {before}, now it has {now}"));
         }

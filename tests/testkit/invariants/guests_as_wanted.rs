@@ -19,7 +19,8 @@ pub fn check(state: &ClusterState, running: &[FakeRunning]) -> Vec<String> {
         match (instance.admin_state, found.as_slice()) {
             (AdminState::Up, [guest]) if guest.node == node => {
                 if guest.epoch != instance.run_epoch {
-                    let (runs, last) = (guest.epoch, instance.run_epoch);
+                    let runs = guest.epoch;
+                    let last = instance.run_epoch;
                     wrong.push(format!("{name} runs under epoch {runs}, the last is {last}"));
                 }
             }

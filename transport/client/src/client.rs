@@ -270,8 +270,8 @@ impl Client {
     /// When it would be refused, or there is no answer. That takes long where a program chooses
     /// nodes.
     pub async fn plan(&self, job: NewJob) -> Result<JobPlan, ClientError> {
-        let (patience, each) =
-            (ALLOCATOR_TIME + READ_PATIENCE, ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT);
+        let patience = ALLOCATOR_TIME + READ_PATIENCE;
+        let each = ALLOCATOR_TIME + 2 * ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(patience, each);
         self.ask_patiently(&cluster_path(), &PlanJob { job }, None, attempts, flat).await
     }
@@ -295,7 +295,9 @@ impl Client {
     ) -> Result<Table, ClientError> {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
         let names = names.to_vec();
-        let (archived, filter, from) = (false, None, None);
+        let archived = false;
+        let filter = None;
+        let from = None;
         self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
@@ -309,8 +311,11 @@ impl Client {
         names: &[String],
     ) -> Result<Table, ClientError> {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
-        let (resource, names) = (Resource::Job, names.to_vec());
-        let (archived, filter, from) = (true, None, None);
+        let resource = Resource::Job;
+        let names = names.to_vec();
+        let archived = true;
+        let filter = None;
+        let from = None;
         self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
@@ -433,7 +438,8 @@ impl Client {
     /// # Errors
     /// When the node is no candidate, does not take over in time, or there is no answer.
     pub async fn fail_master_over(&self, to: NodeUuid) -> Result<(), ClientError> {
-        let (patience, each) = (FAILOVER_WAIT + READ_PATIENCE, FAILOVER_WAIT + ATTEMPT_TIMEOUT);
+        let patience = FAILOVER_WAIT + READ_PATIENCE;
+        let each = FAILOVER_WAIT + ATTEMPT_TIMEOUT;
         let attempts = Attempts::new(patience, each);
         self.ask_patiently(&cluster_path(), &MasterFailover { to }, None, attempts, flat).await
     }

@@ -54,7 +54,8 @@ impl ClientConfig {
             Some(text) => resolve(text).await?,
             None => resolve(&endpoint_in(state_dir)?).await?,
         };
-        let (state_dir, connect_timeout) = (Some(state_dir.to_owned()), CONNECT_TIMEOUT);
+        let state_dir = Some(state_dir.to_owned());
+        let connect_timeout = CONNECT_TIMEOUT;
         Ok(Self { addrs, credentials, trust, state_dir, connect_timeout })
     }
 }

@@ -152,8 +152,8 @@ impl Shared {
 
     fn revoked(&self, envelope: &Envelope) -> NotDelivered {
         let role = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).name().role;
-        let (role, message) =
-            (format!("{role} with a revoked certificate"), envelope.message.to_string());
+        let role = format!("{role} with a revoked certificate");
+        let message = envelope.message.to_string();
         NotDelivered::Forbidden { role, message }
     }
 

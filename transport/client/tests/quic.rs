@@ -151,7 +151,8 @@ async fn a_port_where_nobody_answers_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_daemon_of_another_cluster_is_not_talked_to() {
-    let (ours, theirs) = (Identities::new(), Identities::new());
+    let ours = Identities::new();
+    let theirs = Identities::new();
     let server = serve(&theirs, loopback());
     let dir = state_dir(&ours, server.local_addr());
     let config = ClientConfig::discover(&state_path(&dir), None).await.expect("found");

@@ -159,7 +159,9 @@ impl Refusal {
         let escapes =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&#x27;")];
         let explain = escapes.iter().fold(self.text.clone(), |text, (a, b)| text.replace(a, b));
-        let (code, message, mut text) = (self.status.as_u16(), self.title(), Vec::new());
+        let code = self.status.as_u16();
+        let message = self.title();
+        let mut text = Vec::new();
         write_python(&mut text, &explain.into());
         let text = String::from_utf8_lossy(&text);
         let body =
@@ -170,7 +172,8 @@ impl Refusal {
     /// RFC 9457.
     pub(crate) fn in_version_3(&self) -> Answer {
         let Self { status, code, text } = self;
-        let (number, title) = (status.as_u16(), self.title());
+        let number = status.as_u16();
+        let title = self.title();
         let body = json!({ "status": number, "title": title, "code": code, "detail": text });
         bytes("application/problem+json", format!("{body}\n")).with_status(*status)
     }

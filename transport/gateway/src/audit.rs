@@ -73,7 +73,8 @@ fn hide_logins(value: &mut Value) {
 async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -> io::Result<()> {
     hide_logins(&mut entry);
     entry["time"] = crate::tables::time(crate::now());
-    let (file, line) = (Arc::clone(file), format!("{entry}\n"));
+    let file = Arc::clone(file);
+    let line = format!("{entry}\n");
     let writing = move || append(&lock(&file), line.as_bytes(), is_durable);
     let written = tokio::task::spawn_blocking(writing).await.map_err(io::Error::other).flatten();
     written.inspect_err(|error| tracing::error!(%error, %entry, "cannot write the audit log"))

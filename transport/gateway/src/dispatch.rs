@@ -174,14 +174,17 @@ async fn within_scope<F: Future<Output = Outcome>>(
     let (Some(subject), Need::Instance(level)) = (&call.subject, call.route.need) else {
         return handle(call).await;
     };
-    let (client, caller, uuid) = (call.client.clone(), call.caller.clone(), subject.uuid.clone());
+    let client = call.client.clone();
+    let caller = call.caller.clone();
+    let uuid = subject.uuid.clone();
     let outcome = handle(call).await;
     call::authorize(&client, &caller, &uuid, level).await.and(outcome)
 }
 
 /// Finds the user, checks the rights, and waits for a turn.
 async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePermit>> {
-    let (access, need) = (&call.gateway.access, call.route.need);
+    let access = &call.gateway.access;
+    let need = call.route.need;
     if need == Need::Nothing {
         return Ok(None);
     }

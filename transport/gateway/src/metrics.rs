@@ -99,7 +99,9 @@ impl Collector for Page {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let of_node = |it: &Value| vec![("node", text(&it["name"])), ("group", text(&it["group"]))];
         let of_guest = |it: &Value| vec![("name", text(&it["name"])), ("node", text(&it["pnode"]))];
-        let (mut nodes, mut machines, mut guests) = (Vec::new(), Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut machines = Vec::new();
+        let mut guests = Vec::new();
         for (node, usage) in self.nodes.iter() {
             nodes.push((of_node(node), node.clone()));
             machines.extend(usage.iter().filter_map(|it| Some((of_node(node), it.machine?))));
@@ -132,7 +134,8 @@ fn counted(
 }
 
 pub(crate) async fn show(call: Call) -> Outcome {
-    let (client, nodes) = (&call.client, crate::v3::usage::of_all(&call).await?);
+    let client = &call.client;
+    let nodes = crate::v3::usage::of_all(&call).await?;
     let fields =
         ["name", "pnode", "oper_state", "admin_state", "be/vcpus", "be/maxmem", "disk_usage"];
     let instances = client.query(Resource::Instance, &fields, &[]).await?;
@@ -144,7 +147,8 @@ pub(crate) async fn show(call: Call) -> Outcome {
     let problems = findings.map(|it| severities[usize::from(it.problem.is_error)].to_owned());
     let counts = [jobs, counted("severity", &severities, problems)];
     let writing = move || {
-        let (mut registry, mut page) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut page = String::new();
         let instances = tables::objects(instances).collect();
         registry.register_collector(Box::new(Page { nodes, instances, counts }));
         encode(&mut page, &registry).map(|()| page)

@@ -72,7 +72,8 @@ impl Peer {
 
     pub(crate) fn has_logged_in(&self) {
         let Some(strangers) = lock(&self.counted).take() else { return };
-        let (mut all, site) = (lock(&strangers), site_of(self.address));
+        let mut all = lock(&strangers);
+        let site = site_of(self.address);
         match all.get_mut(&site) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(all.remove(&site)),
@@ -108,7 +109,8 @@ pub(crate) async fn start(
 ) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
     let listener = bind(address, TcpListener::bind).await?;
     let tls = if gateway.options.uses_tls { Some(Tls::open(gateway).await?) } else { None };
-    let (address, is_tls) = (listener.local_addr().unwrap_or(address), tls.is_some());
+    let address = listener.local_addr().unwrap_or(address);
+    let is_tls = tls.is_some();
     tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
     let gateway = Arc::clone(gateway);
     let respond = move |request, peer| crate::dispatch::respond(gateway.clone(), request, peer);
@@ -121,7 +123,8 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
     tls: Option<Tls>,
     respond: impl Fn(Request<Incoming>, Arc<Peer>) -> F + Clone + Send + Sync + 'static,
 ) {
-    let (seats, strangers) = (Arc::new(Semaphore::new(n_max)), Strangers::default());
+    let seats = Arc::new(Semaphore::new(n_max));
+    let strangers = Strangers::default();
     loop {
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -136,7 +139,8 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
             continue;
         };
         let acceptor = tls.as_ref().map(Tls::acceptor);
-        let (peer, respond) = (Arc::new(peer), respond.clone());
+        let peer = Arc::new(peer);
+        let respond = respond.clone();
         tokio::spawn(async move {
             let _seat = seat;
             if let Err(error) =

@@ -231,7 +231,8 @@ pub(crate) async fn ask(client: &Client, op: impl Into<OpRequest>) -> Outcome<Va
 
 async fn run_and_archive(client: Client, op: OpRequest) -> Outcome<Value> {
     let job = submit_one(&client, vec![op]).await?;
-    let (mut watch, mut last) = (client.watch(job), None);
+    let mut watch = client.watch(job);
+    let mut last = None;
     while let Some(change) = watch.next(gantry_model::messages::WAIT_MAX).await? {
         last = Some(change);
     }

@@ -202,7 +202,8 @@ pub(crate) async fn wait_for_job(
     let until = Instant::now() + time;
     loop {
         let mut values = job_row(client, job, fields).await?;
-        let (logs, status) = (values.pop().unwrap_or_default(), values.pop().unwrap_or_default());
+        let logs = values.pop().unwrap_or_default();
+        let status = values.pop().unwrap_or_default();
         let lines = items(&logs).iter().flat_map(items);
         let lines =
             Vec::from_iter(lines.filter(|line| line[0].as_u64() > Some(log_after)).cloned());

@@ -91,7 +91,8 @@ fn self_signed(cluster: &Cluster, hosts: Vec<String>) -> Result<String, rcgen::E
     let mut params = rcgen::CertificateParams::new(names)?;
     params.distinguished_name.push(rcgen::DnType::CommonName, cluster.name.as_str());
     let today = jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now());
-    let (year, month) = (i32::from(today.year()), today.month().unsigned_abs());
+    let year = i32::from(today.year());
+    let month = today.month().unsigned_abs();
     params.not_before = rcgen::date_time_ymd(year - 1, month, 1);
     params.not_after = rcgen::date_time_ymd(year + VALID_YEARS, month, 1);
     let key = rcgen::KeyPair::generate()?;

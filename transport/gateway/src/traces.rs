@@ -78,7 +78,8 @@ impl TraceExport {
 
 #[expect(clippy::disallowed_methods, reason = "this thread does nothing else")]
 fn send(spans: &Receiver<Value>, (url, headers): (&str, &str), resource: &Value) {
-    let (agent, mut has_failed) = (crate::outbound::agent(), false);
+    let agent = crate::outbound::agent();
+    let mut has_failed = false;
     while let Ok(first) = spans.recv() {
         std::thread::sleep(BATCH_TIME);
         let all = Value::from_iter([first].into_iter().chain(spans.try_iter().take(WAITING_MAX)));

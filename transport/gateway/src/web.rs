@@ -37,14 +37,16 @@ static FILES: [File; 8] = files!(
 );
 
 fn gzip(content: &[u8]) -> Bytes {
-    let (head, length) = ([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3], content.len() as u32);
+    let head = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
+    let length = content.len() as u32;
     let tail = [crc32fast::hash(content), length].map(u32::to_le_bytes).concat();
     [&head[..], &miniz_oxide::deflate::compress_to_vec(content, 6), &tail].concat().into()
 }
 
 /// The answer, if the request is for the web interface. Its files are no secret.
 pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
-    let (path, headers) = (request.uri().path(), request.headers());
+    let path = request.uri().path();
+    let headers = request.headers();
     let accepts = |name: HeaderName, word| {
         headers.get(name).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(word))
     };

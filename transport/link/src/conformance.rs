@@ -187,7 +187,8 @@ struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     async fn start(rig: &'a dyn Rig, first: usize) -> Self {
-        let (at_a, at_b) = (Recorder::new(), Recorder::new());
+        let at_a = Recorder::new();
+        let at_b = Recorder::new();
         let a = rig.start(first, at_a.clone()).await;
         let b = rig.start(first + 1, at_b.clone()).await;
         a.know(rig.id(first + 1), vec![rig.addr(first + 1)]);

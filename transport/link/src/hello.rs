@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn commands_of_one_certificate_get_different_ids() {
-        let (one, two) = (BootId(Uuid::from_u128(1)), BootId(Uuid::from_u128(2)));
+        let one = BootId(Uuid::from_u128(1));
+        let two = BootId(Uuid::from_u128(2));
         assert_ne!(derived_node_id(Some(b"cert"), one), derived_node_id(Some(b"cert"), two));
         assert_eq!(derived_node_id(None, one), derived_node_id(None, one));
         assert_ne!(derived_node_id(None, one), derived_node_id(Some(b"cert"), one));

@@ -197,7 +197,8 @@ fn check_shape(bytes: &[u8]) -> Result<(), CodecError> {
     // Elements still to read at each open level; a fixed array so that a walk costs no memory.
     let mut open = [0_u64; DEPTH_MAX];
     let mut depth = 0;
-    let (mut n_elements, mut n_empty) = (0_usize, 0_usize);
+    let mut n_elements = 0_usize;
+    let mut n_empty = 0_usize;
     loop {
         n_elements += 1;
         if n_elements > ELEMENTS_MAX {

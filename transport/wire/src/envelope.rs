@@ -155,7 +155,8 @@ mod tests {
     #[test]
     fn the_requests_of_one_command_differ_and_have_one_trace() {
         let base = Uuid::from_u128(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
-        let (one, other) = (RequestId::numbered(base, 1), RequestId::numbered(base, 2));
+        let one = RequestId::numbered(base, 1);
+        let other = RequestId::numbered(base, 2);
         assert_ne!(one, other);
         assert_eq!(TraceId::from(one), TraceId::from(other));
         let stranger = RequestId::numbered(Uuid::from_u128(7 << 64), 1);

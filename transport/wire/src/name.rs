@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn names_are_equal_by_text_wherever_they_come_from() {
-        let (known, told) = (WireName::from("job.submit"), WireName::from("job.submit".to_owned()));
+        let known = WireName::from("job.submit");
+        let told = WireName::from("job.submit".to_owned());
         assert_eq!(known, told);
         let bytes = crate::encode(&known).expect("encodes");
         assert_eq!(crate::decode::<WireName>(&bytes).expect("decodes"), told);

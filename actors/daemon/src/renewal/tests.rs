@@ -139,7 +139,8 @@ fn a_nudge_makes_it_look_at_once() {
 #[test]
 fn a_nudge_that_comes_too_early_is_not_followed_by_a_long_pause() {
     simulate(async {
-        let (node, nudge) = (Node::new(), Notify::new());
+        let node = Node::new();
+        let nudge = Notify::new();
         let back = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
         node.see(|state| state.away_until = back);
         let too_early = async {

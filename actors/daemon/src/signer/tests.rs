@@ -77,7 +77,8 @@ fn apply(state: &mut ClusterState, command: Command) -> Applied {
 fn cluster_of_one() -> ClusterState {
     let mut state = ClusterState::default();
     let options = crate::init::tests_options();
-    let (cluster, node) = (ClusterUuid(CLUSTER.0), NodeUuid(NODE));
+    let cluster = ClusterUuid(CLUSTER.0);
+    let node = NodeUuid(NODE);
     let platform = Platform::simulated(1);
     let first =
         crate::init::first_entry(&options, cluster, node, String::new(), Timestamp(1), &platform);

@@ -20,7 +20,8 @@ fn a_node_can_leave_the_same_cluster_again() {
 fn only_keys_that_a_node_has_left_behind_are_destroyed() {
     let dir = tempfile::tempdir().expect("a directory");
     let place = dir.path().join("node");
-    let (state_dir, key) = (StateDir::new(&place), place.join("node.pem"));
+    let state_dir = StateDir::new(&place);
+    let key = place.join("node.pem");
     state_dir.create().expect("makes");
     std::fs::write(&key, "").expect("writes");
     state_dir.end_leaving().expect("no node has left");

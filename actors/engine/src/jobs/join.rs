@@ -27,7 +27,8 @@ pub(super) struct Joined {
 impl JobMachine {
     /// A step is about to be noted in the entry to come.
     pub(super) fn open_entry(&mut self) {
-        let (n_facts, n_steps) = (self.pending.len(), self.steps.len());
+        let n_facts = self.pending.len();
+        let n_steps = self.steps.len();
         self.joined.get_or_insert(Joined { n_facts, n_steps });
     }
 

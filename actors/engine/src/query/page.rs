@@ -117,7 +117,8 @@ impl Page {
     /// When no answer can hold it.
     pub(super) fn row(&mut self, cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Fault> {
         let max = Size { bytes: ROW_BYTES_MAX, values: ROW_VALUES_MAX, empty: ROW_EMPTY_MAX };
-        let (mut size, mut row) = (Size::default(), Vec::with_capacity(cells.size_hint().0));
+        let mut size = Size::default();
+        let mut row = Vec::with_capacity(cells.size_hint().0);
         for cell in cells {
             size.add_cell(&cell);
             if size.exceeds(max) {

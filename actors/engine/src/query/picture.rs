@@ -113,7 +113,8 @@ impl Picture {
                     if known.is_none_or(|known| number >= known.next) {
                         let guests = guests.into_iter().map(|g| (g.instance, g)).collect();
                         let unreadable = unreadable.into_iter().map(|g| (g.instance, g)).collect();
-                        let (next, connected) = (number + 1, true);
+                        let next = number + 1;
+                        let connected = true;
                         let said = NodePicture { boot, next, connected, info, guests, unreadable };
                         self.replace(node, said);
                     }

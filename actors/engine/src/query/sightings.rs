@@ -72,7 +72,8 @@ impl Sightings {
                 self.instances.entry(instance.uuid).or_default();
             }
         }
-        let (mut changed, mut migrating) = (Vec::new(), BTreeMap::new());
+        let mut changed = Vec::new();
+        let mut migrating = BTreeMap::new();
         while let Some((id, end)) = self.instances.pop_first() {
             // The new node reports the guest before the instance belongs to it, and only once.
             let instance = state.instances.get(&id);

@@ -161,7 +161,9 @@ pub fn configured(
     resource: Resource,
     (fields, names): (&[String], Names<'_>),
 ) -> Result<Table, Fault> {
-    let (picture, jobs, homes) = (&Picture::past(), &BTreeMap::new(), &Homes::default());
+    let picture = &Picture::past();
+    let jobs = &BTreeMap::new();
+    let homes = &Homes::default();
     let live = Live { picture, jobs, archived: &[], locks: &[], cluster, homes };
     table(state, live, Asked { resource, fields, names, filter: None, from: None })
 }
@@ -307,8 +309,10 @@ fn fill<T>(
         Row::Missing { .. } | Row::Again => Cell::Unavailable,
     };
     let page = RefCell::new(Page::default());
-    let (mut filled, mut rest) = (Vec::new(), None);
-    let (mut n_seen, mut last) = (0, None);
+    let mut filled = Vec::new();
+    let mut rest = None;
+    let mut n_seen = 0;
+    let mut last = None;
     while let Some(row) = rows.found.next() {
         if page.borrow().is_full() || rows.are_enough(n_seen) {
             rest = rows.place(n_seen, last);

@@ -178,7 +178,8 @@ impl ClusterState {
             return refuse(FaultCode::WrongState, text);
         }
         let node = Arc::make_mut(node);
-        let (was_candidate, held_log) = (node.role() == NodeRole::Candidate, node.is_to_hold_log());
+        let was_candidate = node.role() == NodeRole::Candidate;
+        let held_log = node.is_to_hold_log();
         change.make(node);
         node.serial = node.serial.next();
         node.mtime = at;
@@ -387,13 +388,15 @@ impl ClusterState {
                     let text = format!("instance {} has no disk {disk}", instance.name);
                     return refuse(FaultCode::UnknownEntity, text);
                 };
-                (found.size, found.growth) = (*size, *growth);
+                found.size = *size;
+                found.growth = *growth;
             }
             InstanceChange::DiskDamage { disks, damage } => mark_damage(instance, disks, *damage),
             InstanceChange::Snapshots(all) => instance.snapshots.clone_from(all),
             InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
-                (instance.name, instance.disks) = (name.clone(), disks.clone());
+                instance.name = name.clone();
+                instance.disks = disks.clone();
             }
             InstanceChange::Start { epoch, remember } => {
                 raise_epoch(instance, *epoch)?;
@@ -409,7 +412,8 @@ impl ClusterState {
                 if !stopped {
                     instance.unstopped.insert(instance.primary);
                 }
-                (instance.primary, instance.secondary) = (*primary, *secondary);
+                instance.primary = *primary;
+                instance.secondary = *secondary;
             }
         }
         instance.serial = instance.serial.next();
@@ -425,7 +429,8 @@ impl ClusterState {
                 let Some(present) = present(self) else { return Ok(()) };
                 self.check_places(present.primary, hardware.secondary)?;
                 self.release(&present);
-                let (nics, disks) = (hardware.nics.clone(), hardware.disks.clone());
+                let nics = hardware.nics.clone();
+                let disks = hardware.disks.clone();
                 self.reserve(&Instance { nics, disks, ..Instance::clone(&present) })
             }
             InstanceChange::Rename { name, .. } => {
@@ -479,8 +484,11 @@ fn mark_damage(instance: &mut Instance, disks: &[DiskUuid], damage: Option<DiskD
 
 fn fit_out(instance: &mut Instance, hardware: Hardware) {
     let Hardware { hvparams, beparams, disk_template, disks, secondary, nics } = hardware;
-    (instance.hvparams, instance.beparams, instance.nics) = (hvparams, beparams, nics);
-    (instance.disk_template, instance.disks) = (disk_template, disks);
+    instance.hvparams = hvparams;
+    instance.beparams = beparams;
+    instance.nics = nics;
+    instance.disk_template = disk_template;
+    instance.disks = disks;
     instance.secondary = secondary;
 }
 

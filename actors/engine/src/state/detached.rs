@@ -30,7 +30,8 @@ impl ClusterState {
         let Some(found) = all.find(|it| node.is_none_or(|node| it.nodes.contains(&node))) else {
             return Ok(());
         };
-        let (disk, owner) = (found.disk.uuid, &found.owner);
+        let disk = found.disk.uuid;
+        let owner = &found.owner;
         let place =
             node.map_or("the cluster".into(), |it| format!("node {}", self.name_of_node(it)));
         let text = format!(

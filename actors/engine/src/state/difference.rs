@@ -55,7 +55,8 @@ impl ClusterState {
         let mut all = Vec::new();
 
         if let (Some(old), Some(new)) = (change.master, self.master) {
-            let (before, after) = (self.name_of_node(old).into(), self.name_of_node(new).into());
+            let before = self.name_of_node(old).into();
+            let after = self.name_of_node(new).into();
             all.push(PlannedChange {
                 object: ChangedObject::Cluster,
                 field: "master".into(),
@@ -121,9 +122,11 @@ fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
             let part = of.get(key).or_else(|| of.get(key.parse::<usize>().ok()?));
             part.cloned().unwrap_or_default()
         };
-        let (before, after) = (part(&change.before), part(&change.after));
+        let before = part(&change.before);
+        let after = part(&change.after);
         if before != after {
-            let (object, field) = (change.object.clone(), format!("{}.{key}", change.field));
+            let object = change.object.clone();
+            let field = format!("{}.{key}", change.field);
             split(PlannedChange { object, field, before, after }, details);
         }
     }
@@ -211,13 +214,16 @@ fn compare<T: Serialize>(
         // The states share what nobody has touched.
         (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {}
         (Some(old), Some(new)) => {
-            let (old_fields, new_fields) = (fields(old.as_ref())?, fields(new.as_ref())?);
+            let old_fields = fields(old.as_ref())?;
+            let new_fields = fields(new.as_ref())?;
             let added = new_fields.keys().filter(|field| !old_fields.contains_key(*field));
             for field in old_fields.keys().chain(added) {
                 let value = |of: &Map<String, Value>| of.get(field).cloned().unwrap_or_default();
-                let (before, after) = (value(&old_fields), value(&new_fields));
+                let before = value(&old_fields);
+                let after = value(&new_fields);
                 if before != after && !COUNTERS.contains(&field.as_str()) {
-                    let (object, field) = (name(new.as_ref()), field.clone());
+                    let object = name(new.as_ref());
+                    let field = field.clone();
                     changes.push(PlannedChange { object, field, before, after });
                 }
             }
@@ -229,7 +235,8 @@ fn compare<T: Serialize>(
                 Some(object) => fields(object.as_ref()).map(Value::Object),
                 None => Ok(Value::Null),
             };
-            let (object, field) = (name(present.as_ref()), String::new());
+            let object = name(present.as_ref());
+            let field = String::new();
             changes.push(PlannedChange { object, field, before: value(old)?, after: value(new)? });
         }
     }

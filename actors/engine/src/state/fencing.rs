@@ -144,7 +144,8 @@ impl Look<'_> {
             |job: &&&JobRecord| job.status() != JobStatus::Success && (node.offline || proves(job));
         let failed: Vec<&&JobRecord> = since.iter().filter(counts).collect();
         if let Some(last) = failed.last() {
-            let (end, pause) = (last.end.unwrap_or(last.received), retry_pause(failed.len()));
+            let end = last.end.unwrap_or(last.received);
+            let pause = retry_pause(failed.len());
             let again = Timestamp(end.0.saturating_add(pause.0 * 1000));
             if !end.has_passed(pause, self.now) {
                 return Some(FencingEffect::Failed {
@@ -198,7 +199,8 @@ impl Look<'_> {
     }
 
     fn common(&self, node: &Node) -> OpCommon {
-        let (source, text) = (FENCING.to_owned(), node.name.to_string());
+        let source = FENCING.to_owned();
+        let text = node.name.to_string();
         let at_ns = self.now.0.saturating_mul(1000);
         let reason = vec![Reason { source, text, at_ns }];
         OpCommon { priority: PRIORITY, reason, ..OpCommon::default() }

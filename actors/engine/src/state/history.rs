@@ -164,7 +164,8 @@ impl ClusterState {
     }
 
     pub(super) fn emit(&mut self, event: HistoryEvent, at: Timestamp, out: &mut Vec<Emitted>) {
-        let (position, revision) = (self.history.count, self.revision);
+        let position = self.history.count;
+        let revision = self.revision;
         let mut record = HistoryRecord { position, revision, at, event };
         let encode = |record: &HistoryRecord| {
             record.encode().expect("values of the model were encoded before, in the log")

@@ -193,15 +193,16 @@ impl ClusterState {
         let mut ranked = vec![leader];
         ranked.extend(candidates);
         ranked.extend(witnesses.first());
-        let (mut n_ranked, mut turns) = (BTreeMap::new(), BTreeMap::new());
+        let mut n_ranked = BTreeMap::new();
+        let mut turns = BTreeMap::new();
         for node in &ranked {
             let of_group = n_ranked.entry(self.group_of(*node)).or_insert(0);
             *of_group += 1;
             turns.insert(*node, *of_group);
         }
         ranked.sort_by_key(|node| turns[node]);
-        let (n_voters, is_silent) =
-            (n_voters(ranked.len()), |node: &_| membership.silent.contains(node));
+        let n_voters = n_voters(ranked.len());
+        let is_silent = |node: &_| membership.silent.contains(node);
         let n_silent = ranked[..n_voters].iter().filter(|node| is_silent(node)).count();
         // A majority that answers counts for more than a fair one.
         if 2 * n_silent > n_voters {

@@ -153,7 +153,8 @@ impl ClusterState {
         for id in ids {
             self.change_job(id, |job| {
                 for common in job.ops.iter_mut().map(|op| &mut op.input.common) {
-                    (common.priority, common.debug_level) = (parent.priority, parent.debug_level);
+                    common.priority = parent.priority;
+                    common.debug_level = parent.debug_level;
                     common.comment.clone_from(&parent.comment);
                     common.reason.clone_from(&parent.reason);
                 }

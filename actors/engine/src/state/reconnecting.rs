@@ -37,7 +37,8 @@ impl Reconnecting {
         if cut_off.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
-        let (busy, mut jobs) = (busy(state), Vec::new());
+        let busy = busy(state);
+        let mut jobs = Vec::new();
         for instance in cut_off.iter().filter_map(|id| state.instances.get(id)) {
             let last = self.0.get(&instance.uuid);
             let is_due = last.is_none_or(|(at, pause)| at.has_passed(*pause, now));
@@ -46,7 +47,8 @@ impl Reconnecting {
             }
             let pause = last.map_or(PAUSE_FIRST, |(_, it)| Millis(it.0 * 2).min(PAUSE_LONGEST));
             self.0.insert(instance.uuid, (now, pause));
-            let (source, text) = (WATCHER.into(), "its replicas are not connected".into());
+            let source = WATCHER.into();
+            let text = "its replicas are not connected".into();
             let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];
             let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };
             let op = InstanceActivateDisks {

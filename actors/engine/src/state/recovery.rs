@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn an_unfinished_growth_no_longer_belongs_to_the_last_run() {
-        let (mut log, mut growing) = (Log::new(), instance(1));
+        let mut log = Log::new();
+        let mut growing = instance(1);
         let growth = gantry_model::config::Growth {
             from: Default::default(),
             unused_from: Default::default(),

@@ -105,7 +105,8 @@ impl Rounds {
             let repository = state.repositories.get(name);
             repository.is_some_and(|it| !it.schedule.is_empty() && it.done_until < round.due)
         });
-        let (mut jobs, mut ends) = (Vec::new(), Vec::new());
+        let mut jobs = Vec::new();
+        let mut ends = Vec::new();
         for repository in state.repositories.values() {
             let Some(due) = repository.due(now) else { continue };
             let new = || Round { due, served: BTreeSet::new() };
@@ -126,7 +127,9 @@ impl Round {
         repository: &Repository,
         jobs: &mut Vec<NewJob>,
     ) -> bool {
-        let (name, mut busy, mut n_running) = (Some(repository.name.clone()), BTreeSet::new(), 0);
+        let name = Some(repository.name.clone());
+        let mut busy = BTreeSet::new();
+        let mut n_running = 0;
         for (id, record) in &state.jobs {
             match scheduled(record) {
                 Some((OpCode::BackupCreate(op), due)) if op.repository == name => {
@@ -148,7 +151,8 @@ impl Round {
         for instance in left.filter(|it| !self.served.contains(&it.name)) {
             if n_running < RUNNING_MAX && busy.insert(instance.primary) {
                 n_running += 1;
-                let (instance_name, repository_name) = (instance.name.clone(), name.clone());
+                let instance_name = instance.name.clone();
+                let repository_name = name.clone();
                 let op = BackupCreate { instance_name, repository: repository_name, full: false };
                 jobs.push(job(op.into(), repository, self.due));
             }

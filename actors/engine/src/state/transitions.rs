@@ -43,7 +43,9 @@ impl ClusterState {
             }
             None => (None, last?.epoch, cause_of_end(last?, seen, instance)?),
         };
-        let (node, since, revision) = (seen.node, seen.at, self.revision);
+        let node = seen.node;
+        let since = seen.at;
+        let revision = self.revision;
         let signal = seen.end.and_then(|end| end.signal);
         let signal =
             signal.filter(|_| matches!(cause, TransitionCause::Died | TransitionCause::Stopped));
@@ -52,7 +54,8 @@ impl ClusterState {
 
     /// The end of the previous run, if the next one began before that could be written.
     fn end_before(&self, seen: &GuestSeen) -> Option<Transition> {
-        let (last, (_, epoch)) = (self.last_transition(seen.instance)?, seen.guest?);
+        let last = self.last_transition(seen.instance)?;
+        let (_, epoch) = seen.guest?;
         seen.end
             .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.is_over()))?;
         let end = self.transition(&GuestSeen { guest: None, ..*seen })?;

@@ -149,7 +149,8 @@ impl ClusterState {
         let sealed = secrets.iter().map(|(name, secret)| (name.clone(), Arc::new(secret.clone())));
         self.secrets = sealed.collect();
         let trust = self.trust_mut();
-        (trust.key_generation, trust.key_is_known) = (next, false);
+        trust.key_generation = next;
+        trust.key_is_known = false;
         Ok(())
     }
 

@@ -87,7 +87,8 @@ impl Watcher {
         if due.is_empty() {
             return Vec::new();
         }
-        let (busy, tried) = (busy(state), tried(state));
+        let busy = busy(state);
+        let tried = tried(state);
         let mut effects = Vec::new();
         for instance in due.into_iter().filter(|instance| !busy.contains(&instance.name)) {
             let ends = tried.get(&instance.name).map(Vec::as_slice).unwrap_or_default();

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn pieces_cover_a_part_exactly() {
-        let (middle, end) = (7 + PIECE_BYTES, 9 + PIECE_BYTES);
+        let middle = 7 + PIECE_BYTES;
+        let end = 9 + PIECE_BYTES;
         assert_eq!(pieces(7..end).collect::<Vec<_>>(), [7..middle, middle..end]);
         assert_eq!(pieces(7..7).count(), 0);
     }

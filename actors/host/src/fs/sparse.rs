@@ -22,7 +22,8 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     }
     let [start, size] = [part.start, length].map(i64::try_from);
     let too_large = |_| io::Error::from(io::ErrorKind::FileTooLarge);
-    let (start, size) = (start.map_err(too_large)?, size.map_err(too_large)?);
+    let start = start.map_err(too_large)?;
+    let size = size.map_err(too_large)?;
     // Gluster reports success and leaves the data as they are (findings/gluster-zero-range.sh).
     let zeroed = match fstatfs(file)?.filesystem_type() {
         FUSE_SUPER_MAGIC => Err(Errno::EOPNOTSUPP),

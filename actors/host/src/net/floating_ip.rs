@@ -92,7 +92,8 @@ impl MovingAddress {
         for elsewhere in found.iter().filter(|found| !is_it(found)) {
             self.delete(runner, elsewhere).await?;
         }
-        let (address, term) = (format!("{}/{}", self.ip, self.prefix), term.as_secs().to_string());
+        let address = format!("{}/{}", self.ip, self.prefix);
+        let term = term.as_secs().to_string();
         let label = format!("{interface}:0");
         let mut words = vec!["address", "replace", &address, "dev", &interface];
         match self.ip {

@@ -115,7 +115,8 @@ impl Confined {
             Ok(ended) => ended,
             Err(source) => return Err(CommandError::Lost { command_line, source }),
         };
-        let (stdout_tail, stderr_tail) = (String::new(), self.last_words());
+        let stdout_tail = String::new();
+        let stderr_tail = self.last_words();
         if was_killed {
             let timeout = self.command.deadline();
             return Err(CommandError::TimedOut { command_line, timeout, stdout_tail, stderr_tail });

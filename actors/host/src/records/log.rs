@@ -151,7 +151,8 @@ impl LogFile {
             }
         }
         let body = &frame[HEAD_BYTES..];
-        let (length, sum) = (u32::try_from(body.len()).map_err(io::Error::other)?, checksum(body));
+        let length = u32::try_from(body.len()).map_err(io::Error::other)?;
+        let sum = checksum(body);
         frame[..4].copy_from_slice(&length.to_le_bytes());
         frame[4..HEAD_BYTES].copy_from_slice(&sum.to_le_bytes());
         self.file.write_all_at(&frame, self.read_bytes)?;

@@ -20,7 +20,8 @@ impl Handler<ArchiveJobs> for ClusterActor {
         reply: Reply<Result<Vec<Result<(), Fault>>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (context, wanted) = (self.context.clone(), message.jobs);
+        let context = self.context.clone();
+        let wanted = message.jobs;
         let archiving = async move {
             let mut gone = Vec::new();
             for some in wanted.chunks(ARCHIVE_BATCH) {

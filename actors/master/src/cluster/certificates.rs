@@ -195,7 +195,8 @@ impl Handler<CertificateRevoke> for ClusterActor {
             );
             return reply.send(Err(Fault::new(FaultCode::UnknownEntity, text)));
         }
-        let (context, by) = (self.context.clone(), ctx.delivery().role());
+        let context = self.context.clone();
+        let by = ctx.delivery().role();
         let revoked = vec![TrustChange::Revoke { holder }];
         ctx.spawn_then(async move { context.change_trust(revoked).await }, move |_, done, _| {
             if done.is_ok() {

@@ -33,7 +33,8 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
-        let (unread, read) = (lowest..state.history.count, VecDeque::new());
+        let unread = lowest..state.history.count;
+        let read = VecDeque::new();
         Self { context, state: state.clone(), unread, read, met_gap: false }
     }
 
@@ -73,7 +74,8 @@ impl<'a> Walk<'a> {
                 if changes.is_empty() {
                     return Ok(None);
                 }
-                let (revision, author) = (record.revision, change.author.clone());
+                let revision = record.revision;
+                let author = change.author.clone();
                 Happening::Change { revision, author, changes }
             }
         };
@@ -91,7 +93,8 @@ pub(super) async fn before(
     if revision > now.revision {
         return refuse(format!("revision {revision} does not exist; the last is {}", now.revision));
     }
-    let (mut walk, mut next) = (Walk::new(context, now, 0), None);
+    let mut walk = Walk::new(context, now, 0);
+    let mut next = None;
     let mut oldest = now.revision;
     loop {
         match walk.next().await? {
@@ -129,7 +132,8 @@ pub(super) async fn since(
     position: u64,
 ) -> Result<Vec<Event>, Fault> {
     let lowest = position.max(state.history.count.saturating_sub(EVENTS_MAX as u64));
-    let (mut walk, mut events) = (Walk::new(context, state, lowest), Vec::new());
+    let mut walk = Walk::new(context, state, lowest);
+    let mut events = Vec::new();
     while let Some(record) = walk.next().await? {
         events.extend(walk.pass(&record)?);
         tokio::task::yield_now().await;
@@ -202,7 +206,8 @@ impl Handler<QueryHistory> for ClusterActor {
         reply: Reply<Result<News, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (context, place) = (self.context.clone(), self.questions.admit(ctx.delivery()));
+        let context = self.context.clone();
+        let place = self.questions.admit(ctx.delivery());
         let answering = async move {
             let reading = async {
                 let place = place?;
@@ -233,7 +238,8 @@ impl Handler<QueryNews> for ClusterActor {
         let Some(after) = message.after.filter(|after| *after != cursor) else {
             return reply.send(Ok(News { cursor, ..News::default() }));
         };
-        let (context, place) = (self.context.clone(), self.questions.admit(ctx.delivery()));
+        let context = self.context.clone();
+        let place = self.questions.admit(ctx.delivery());
         let reading = async move {
             let place = place?;
             let _turn = place.turn().await;

@@ -113,7 +113,8 @@ impl ClusterActor {
                 let rhythm = Rhythm { signs, n_quiet: rhythm.n_quiet + 1 };
                 return actor.watch_health((rhythm, TICK), ctx);
             }
-            let (began, rhythm) = (tokio::time::Instant::now(), Rhythm { signs, n_quiet: 0 });
+            let began = tokio::time::Instant::now();
+            let rhythm = Rhythm { signs, n_quiet: 0 };
             let look = actor.look(ctx);
             let looking = async move { look.judge(look.examine(SUSPECT_AGE).await?).await };
             ctx.spawn_then(looking, move |actor, verdict, ctx| {
@@ -159,7 +160,8 @@ impl Look {
     async fn examine(&self, suspect_age: Millis) -> Result<BTreeSet<NodeUuid>, Fault> {
         let Self { context, health, .. } = self;
         let (state, evidence) = self.known().await?;
-        let (now, suspects) = (context.now(), lock(&health.suspects).clone());
+        let now = context.now();
+        let suspects = lock(&health.suspects).clone();
         let doubted = lock(&health.doubted).filter(|at| *at <= now);
         let choose = move || {
             let reaches = |node| state.nodes.get(&node).is_some_and(|it| evidence.reaches(it));
@@ -174,9 +176,11 @@ impl Look {
             (due, Work::default().and(&state), state)
         };
         let (due, work, before) = compute(context, choose).await?;
-        let (mut wanted, mut asking) = (BTreeSet::new(), health.asking.subscribe());
+        let mut wanted = BTreeSet::new();
+        let mut asking = health.asking.subscribe();
         wanted.extend(due.keys().copied());
-        let (context, health) = (context.clone(), Arc::clone(health));
+        let context = context.clone();
+        let health = Arc::clone(health);
         let (send, begun) = tokio::sync::oneshot::channel();
         // The actor owns this task, so that an answer counts even if nobody waits for it any more.
         let _sent = self.actor.act(move |_, ctx| {
@@ -200,7 +204,8 @@ impl Look {
     async fn judge(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
         let Self { context, health, .. } = self;
         let mut past = health.past.lock().await;
-        let ((state, evidence), now) = (self.known().await?, context.now());
+        let (state, evidence) = self.known().await?;
+        let now = context.now();
         let checked = state.clone();
         let check = move || {
             let evidence = Evidence { overdue, work: Work::default().and(&checked), ..evidence };
@@ -222,7 +227,9 @@ async fn compute<T: Send + 'static>(
     context: &MasterContext,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Fault> {
-    let (platform, path, name) = (context.system.platform(), cluster_path(), "verify the cluster");
+    let platform = context.system.platform();
+    let path = cluster_path();
+    let name = "verify the cluster";
     let until = platform.clock().now() + THREAD_WAIT;
     let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), until, work);
     done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
@@ -282,7 +289,8 @@ impl Past {
         state: &ClusterState,
         verdict: &mut Verdict,
     ) {
-        let (mut earlier, mut events) = (std::mem::take(&mut self.findings), None);
+        let mut earlier = std::mem::take(&mut self.findings);
+        let mut events = None;
         let position = self.position.replace(state.history.count);
         for finding in verdict.parts.iter_mut().flat_map(|part| &mut part.findings) {
             let key = (finding.object.clone(), finding.problem.code, finding.problem.text.clone());
@@ -320,7 +328,8 @@ fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
 
 /// The event in words, if it can have led to the finding.
 fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
-    let (name, code) = (&finding.object, finding.problem.code);
+    let name = &finding.object;
+    let code = finding.problem.code;
     let Happening::Change { author, changes, .. } = &event.what else { return None };
     let is_own = |object: &ChangedObject| object.name() == name;
     let is_setting =
@@ -384,7 +393,8 @@ mod tests {
 
     #[test]
     fn a_node_is_not_examined_again_only_because_it_was_slow() {
-        let (mut state, node) = (ClusterState::default(), NodeUuid(uuid::Uuid::from_u128(1)));
+        let mut state = ClusterState::default();
+        let node = NodeUuid(uuid::Uuid::from_u128(1));
         let name: gantry_model::names::NodeName = "slow".parse().expect("valid");
         let group = gantry_model::ids::GroupUuid(node.0);
         let member =

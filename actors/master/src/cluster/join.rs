@@ -108,7 +108,8 @@ impl Handler<TokenIssue> for ClusterActor {
 /// The master first, then candidates that pass a request on to whoever is the master by then. Not
 /// the node that joins: where it comes again, it is about to be demoted.
 fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
-    let (state, this) = (context.state(), context.config.node);
+    let state = context.state();
+    let this = context.config.node;
     let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
     let is_reached =
         |node: NodeUuid| node == this || peers.iter().any(|peer| NodeUuid::from(peer.node) == node);
@@ -122,7 +123,8 @@ fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> 
 }
 
 async fn doors_of(node: &Node) -> Result<Vec<Door>, Fault> {
-    let (name, address) = (&node.name, &node.address);
+    let name = &node.name;
+    let address = &node.address;
     let attempted = || format!("look up the address {address} of node {name}");
     let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(address)).await;
     let found = found
@@ -227,7 +229,8 @@ impl Handler<Join> for ClusterActor {
                     readd: token.readd.clone(),
                     cpu_level,
                 };
-                let (priority, reason) = (token.priority, token.reason.clone());
+                let priority = token.priority;
+                let reason = token.reason.clone();
                 let common = OpCommon { priority, reason, ..OpCommon::default() };
                 self.add_joiner(op, common, joiner, ctx);
             }

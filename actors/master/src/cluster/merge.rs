@@ -56,7 +56,8 @@ impl Handler<Merge> for ClusterActor {
             Ok(place) => place,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let (context, until) = (self.context.clone(), ctx.delivery().deadline);
+        let context = self.context.clone();
+        let until = ctx.delivery().deadline;
         let merging = async move {
             let turn = place.plan().await;
             let state = with_open_secrets(&context).await?;

@@ -56,7 +56,8 @@ impl Handler<PlanJob> for ClusterActor {
             Ok(checked) => checked,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let (context, until) = (self.context.clone(), ctx.delivery().deadline);
+        let context = self.context.clone();
+        let until = ctx.delivery().deadline;
         let may_submit = !is_looker(ctx.delivery());
         let planning = async move {
             let turn = place.plan().await;
@@ -137,7 +138,8 @@ impl Planner<'_> {
         state: &Arc<ClusterState>,
         ask: impl FnOnce(&OpCode, &ClusterState) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Fault> {
-        let (op, state) = (Arc::clone(op), Arc::clone(state));
+        let op = Arc::clone(op);
+        let state = Arc::clone(state);
         self.turn.compute(&self.context, ("plan", self.until), move || ask(&op, &state)).await?
     }
 }

@@ -111,7 +111,8 @@ impl ClusterActor {
         if is_quick {
             return reply.send(view.table(&message));
         }
-        let (context, locks) = (self.context.clone(), self.locks.clone());
+        let context = self.context.clone();
+        let locks = self.locks.clone();
         let completing = async move {
             let view = view.completed(&context, &locks, &message).await?;
             Ok((view, message))
@@ -149,7 +150,8 @@ impl View {
             }
             let (past, note) = super::events::before(context, &self.state, revision).await?;
             self.cluster = self.cluster.map(|info| as_it_was(info, &past));
-            (self.past, self.caveat) = (Some(past), Some(note));
+            self.past = Some(past);
+            self.caveat = Some(note);
             self.picture = Arc::new(Picture::past());
         }
         match message.resource {
@@ -291,7 +293,8 @@ impl ClusterActor {
             Ok(place) => place,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let (context, until) = (self.context.clone(), delivery.deadline);
+        let context = self.context.clone();
+        let until = delivery.deadline;
         let answering = async move {
             let turn = place.turn().await;
             if !reply.is_wanted() {
@@ -313,7 +316,8 @@ impl ClusterActor {
 
 fn asked(message: &QueryTable) -> Asked<'_> {
     let QueryTable { resource, fields, names, filter, from, .. } = message;
-    let (filter, from) = (filter.as_ref(), from.as_ref());
+    let filter = filter.as_ref();
+    let from = from.as_ref();
     Asked { resource: *resource, fields, names, filter, from }
 }
 
@@ -390,7 +394,8 @@ impl Handler<QueryCluster> for ClusterActor {
     ) {
         let info = self.info();
         let Some(revision) = message.at else { return reply.send(info) };
-        let (context, delivery) = (self.context.clone(), ctx.delivery().clone());
+        let context = self.context.clone();
+        let delivery = ctx.delivery().clone();
         let reading = async move {
             let (past, _) = super::events::before(&context, &context.state(), revision).await?;
             Ok(as_it_was(info?, &past))
@@ -491,7 +496,8 @@ impl Handler<QueryActors> for ClusterActor {
             Ok(place) => place,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let (context, state) = (self.context.clone(), self.context.state());
+        let context = self.context.clone();
+        let state = self.context.state();
         let asking = async move {
             let _turn = place.turn().await;
             let ask = |node: &Arc<Node>| {

@@ -125,7 +125,8 @@ pub(super) fn is_looker(delivery: &Delivery) -> bool {
 
 impl Queue {
     fn new(limits: Limits) -> Arc<Self> {
-        let (plans, computed) = (Semaphore::new(limits.plans), Semaphore::new(limits.computed));
+        let plans = Semaphore::new(limits.plans);
+        let computed = Semaphore::new(limits.computed);
         Arc::new(Self { limits, plans, computed, askers: Mutex::default() })
     }
 
@@ -180,7 +181,8 @@ impl Turn<'_> {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Fault> {
         let _computed = permit(&self.queue.computed).await;
-        let (platform, path) = (context.system.platform(), cluster_path());
+        let platform = context.system.platform();
+        let path = cluster_path();
         let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), until, work);
         done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
     }
@@ -219,7 +221,9 @@ mod tests {
     async fn who_asks_much_waits_for_himself() {
         let questions = Questions::default();
         let place = |uid| questions.lookers.admit(Asker::User(uid)).expect("a place");
-        let (first, second, other) = (place(1000), place(1000), place(1001));
+        let first = place(1000);
+        let second = place(1000);
+        let other = place(1001);
         let turn = first.plan().now_or_never().expect("nobody is before it");
         assert!(second.plan().now_or_never().is_none());
         assert!(other.plan().now_or_never().is_some());

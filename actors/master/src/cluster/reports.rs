@@ -30,7 +30,8 @@ impl ClusterActor {
 
 impl Handler<QueryStamp> for ClusterActor {
     fn handle(&mut self, _: QueryStamp, reply: Reply<Result<Stamp, Fault>>, _: &mut Context<Self>) {
-        let (state, reports) = (self.context.believed_state(), self.n_reports);
+        let state = self.context.believed_state();
+        let reports = self.n_reports;
         reply.send(state.map(|it| Stamp { reign: it.reign, revision: it.revision, reports }));
     }
 }
@@ -194,7 +195,8 @@ impl ClusterActor {
             link.forget(node);
         }
         for node in state.nodes.values().filter(|node| node.uuid != self.context.config.node) {
-            let (node, link) = (Arc::clone(node), Arc::clone(&link));
+            let node = Arc::clone(node);
+            let link = Arc::clone(&link);
             ctx.spawn_then(
                 async move {
                     match tokio::net::lookup_host(&node.address).await {

@@ -260,7 +260,8 @@ pub(super) fn check(job: &NewJob, level: u32) -> Result<(), Fault> {
         if !PRIORITIES_SUBMITTED.contains(&priority) {
             return Err(no_priority(priority));
         }
-        let (what, needs) = (request.op.op_id(), request.op.level());
+        let what = request.op.op_id();
+        let needs = request.op.level();
         if needs > level {
             return Err(NotPermitted { what, needs, level }.into());
         }

@@ -54,7 +54,8 @@ fn tell_deaths(state: &ClusterState, seen: &[GuestSeen]) {
         let last = state.last_transition(guest.instance);
         let Some(instance) = state.instances.get(&guest.instance) else { continue };
         if let Some(last) = last.filter(|last| last.cause == TransitionCause::Died) {
-            let (node, signal) = (state.name_of_node(guest.node), last.signal);
+            let node = state.name_of_node(guest.node);
+            let signal = last.signal;
             tracing::warn!(instance = %instance.name, node, signal, "a guest has died");
         }
     }

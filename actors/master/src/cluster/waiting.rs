@@ -138,7 +138,8 @@ impl ClusterActor {
     }
 
     fn end_waits(&mut self) {
-        let (now, state) = (Instant::now(), self.context.state());
+        let now = Instant::now();
+        let state = self.context.state();
         while let Some((until, job, _)) = self.waiters.ends.first().copied() {
             if until > now {
                 return;

@@ -29,8 +29,9 @@ impl JobActor {
         (node, instance, op_idx): (NodeUuid, InstanceUuid, u32),
         call: impl Future<Output = CallEnd> + 'static,
     ) -> LocalBoxFuture<'static, CallEnd> {
-        let (context, side, placement) =
-            (self.context.clone(), self.side.clone(), self.placement());
+        let context = self.context.clone();
+        let side = self.side.clone();
+        let placement = self.placement();
         let hear = async move |keeps_all: bool| {
             let question = vec![(node, FactQuery::Remarks { instance })];
             let mut facts = gather_facts(context.clone(), question).await;
@@ -48,7 +49,8 @@ impl JobActor {
             side.commit(&context, placement, lines).await.is_ok()
         };
         Box::pin(async move {
-            let (mut call, mut n_answers) = (pin!(call), 0);
+            let mut call = pin!(call);
+            let mut n_answers = 0;
             loop {
                 let (pause, keeps_all) = pace(n_answers);
                 if let Ok(end) = tokio::time::timeout(pause, &mut call).await {

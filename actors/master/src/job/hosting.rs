@@ -156,7 +156,8 @@ pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeU
     if placement != JobPlacement::Spread || !may_go() {
         return None;
     }
-    let (this, leaving) = (context.config.node, HolderRequests::default());
+    let this = context.config.node;
+    let leaving = HolderRequests::default();
     let fit = |node: &NodeUuid| {
         let is_heard = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
         *node == this || (state.may_lead(*node, &leaving) && is_heard())
@@ -233,7 +234,8 @@ impl Handler<HostJob> for JobHost {
             absences: Absences::default(),
         };
         let trace = ctx.delivery().trace.map(|trace| trace.trace);
-        let (here, placed_before) = (ctx.local(), Arc::default());
+        let here = ctx.local();
+        let placed_before = Arc::default();
         let make = move || {
             let hosted = Hosted { master, host: here.clone(), revision };
             let placed_before = Arc::clone(&placed_before);

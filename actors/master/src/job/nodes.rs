@@ -286,12 +286,14 @@ async fn send(
         if is_off(&context, node) {
             return CallEnd::Off(of_node(fault));
         }
-        let (mut fault, name) = (of_node(fault), context.state().name_of_node(node));
+        let mut fault = of_node(fault);
+        let name = context.state().name_of_node(node);
         fault.message +=
             &format!("; if its machine is dead, run `gnt-node modify --offline yes {name}`");
         return CallEnd::NotSent(fault);
     }
-    let (path, timeout) = (message.call.target().path(node), message.call.timeout());
+    let path = message.call.target().path(node);
+    let timeout = message.call.timeout();
     let clock = context.system.platform().clock();
     let until = clock.now() + timeout;
     let parent = SpanId(message.step.job.0);

@@ -24,7 +24,9 @@ impl JobActor {
         revision: Revision,
         ctx: &mut Context<Self>,
     ) {
-        let (job, attempt, reign) = (self.id, self.attempt, self.context.reign);
+        let job = self.id;
+        let attempt = self.attempt;
+        let reign = self.context.reign;
         let master = self.context.config.node;
         let message = HostJob { job, attempt, reign, master, revision };
         let parent = SpanId(job.0);
@@ -38,7 +40,8 @@ impl JobActor {
                 return;
             }
             if let Err(fault) = over.unwrap_or_else(|error| Err(Fault::from_ask(&error))) {
-                let (trace, fault) = (actor.shown(), fault.one_line());
+                let trace = actor.shown();
+                let fault = fault.one_line();
                 tracing::info!(%job, trace, %host, fault, "the job returns to the master");
             }
             actor.place_again(ctx);
@@ -47,7 +50,8 @@ impl JobActor {
 
     /// The log has something new of the job: its actor is to look.
     pub(super) fn touch_host(&self, host: NodeUuid) {
-        let (job, attempt) = (self.id, self.attempt);
+        let job = self.id;
+        let attempt = self.attempt;
         let message = TouchHosted { job, attempt, revision: self.context.state().revision };
         let hosts = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
         if let Err(error) = hosts.tell(message) {
@@ -119,7 +123,8 @@ impl Handler<AcquireHosted> for JobActor {
             }
             // Unanswered, it is as unknown there as it is here.
             Err(fault) => {
-                let (trace, fault) = (actor.shown(), fault.one_line());
+                let trace = actor.shown();
+                let fault = fault.one_line();
                 tracing::debug!(job = %actor.id, trace, fault, "no locks for another node");
             }
         });

@@ -61,7 +61,8 @@ pub(crate) struct LockActor {
 impl LockActor {
     /// A table in which every unfinished job holds what the log says.
     pub(crate) fn restore(context: &MasterContext) -> Self {
-        let (clock, waits) = (context.system.platform().clock(), &context.config.lock_waits);
+        let clock = context.system.platform().clock();
+        let waits = &context.config.lock_waits;
         let mut actor = Self {
             context: context.clone(),
             table: LockTable::default(),

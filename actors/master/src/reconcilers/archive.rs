@@ -52,7 +52,8 @@ pub(crate) async fn auto_archive(
 ) -> Result<AutoArchived, Fault> {
     let until = Instant::now() + ARCHIVE_TIME;
     let due = due(&context.state(), context.now(), age);
-    let (mut archived, mut left) = (0, due.len() as u64);
+    let mut archived = 0;
+    let mut left = due.len() as u64;
     for some in due.chunks(ARCHIVE_BATCH) {
         if Instant::now() >= until {
             break;

@@ -174,7 +174,8 @@ async fn hold(context: &MasterContext, address: MasterIp, followed: Revision) {
         // Should this end here, whoever ends the reign takes down what may have come up.
         context.address.set(Standing { has: has(false), ..before.clone() });
     }
-    let (reign, cluster) = (context.reign, cluster_name(&context.state()));
+    let reign = context.reign;
+    let cluster = cluster_name(&context.state());
     let message = HoldMasterIp { reign, address: address.clone(), cluster };
     let node = context.config.node;
     let asked = context.system.remote::<HoldMasterIp>(node.into(), master_ip_path(node));
@@ -215,7 +216,8 @@ async fn ask_to_release(
 async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
     let Some(former) = former.filter(|node| *node != context.config.node) else { return };
     if let Err(fault) = ask_to_release(&context, former, FORMER).await {
-        let (node, fault) = (context.state().name_of_node(former), fault.one_line());
+        let node = context.state().name_of_node(former);
+        let fault = fault.one_line();
         tracing::warn!(
             node,
             fault,

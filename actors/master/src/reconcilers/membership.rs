@@ -91,7 +91,8 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
     });
     let silent = names(silent.collect());
     let keyless = context.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let (voters, learners) = (names(voters), names(learners));
+    let voters = names(voters);
+    let learners = names(learners);
     LogHolders { silent, keyless: names(keyless), voters, learners }
 }
 
@@ -184,7 +185,8 @@ impl Keeper {
         let mut members = membership(&self.context.store.members());
         self.ask(&state, &members).await;
         self.look_for_keys(&state).await;
-        let (leader, requests) = (self.context.config.node, self.context.requests.all());
+        let leader = self.context.config.node;
+        let requests = self.context.requests.all();
         let own_key = self.own_key.filter(|(_, has)| *has).map(|(generation, _)| generation);
         let said = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?)));
         let said =
@@ -294,7 +296,8 @@ impl Keeper {
                 distrust: distrust.as_ref().clone(),
             };
             let system = &self.context.system;
-            let (uuid, address) = (node.uuid, node.address.clone());
+            let uuid = node.uuid;
+            let address = node.address.clone();
             let asked = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
             asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
         }

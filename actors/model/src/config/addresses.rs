@@ -212,7 +212,8 @@ impl AddressSet {
     /// Adds addresses. Those that it has already stay.
     pub fn insert(&mut self, range: impl Into<AddressRange>) {
         let mut range = range.into();
-        let (before, after) = (range.first.offset(-1), range.last.offset(1));
+        let before = range.first.offset(-1);
+        let after = range.last.offset(1);
         let start = self.0.partition_point(|old| old.last < before.unwrap_or(range.first));
         let end = self.0.partition_point(|old| old.first <= after.unwrap_or(range.last));
         for old in self.0.drain(start..end) {
@@ -294,7 +295,8 @@ mod tests {
         fn a_set_of_ranges_behaves_like_a_set_of_addresses(
             changes in prop::collection::vec((any::<bool>(), range()), 0..20),
         ) {
-            let (mut set, mut plain) = (AddressSet::default(), BTreeSet::new());
+            let mut set = AddressSet::default();
+            let mut plain = BTreeSet::new();
             for (inserts, range) in changes {
                 if inserts {
                     set.insert(range);

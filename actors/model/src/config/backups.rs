@@ -187,7 +187,8 @@ pub struct Retention {
 
 /// Counts months. The Gregorian calendar repeats after 400 years, here from March of the year 0.
 fn month_of(day: u64) -> u64 {
-    let (era, day) = ((day + 719_468) / 146_097, (day + 719_468) % 146_097);
+    let era = (day + 719_468) / 146_097;
+    let day = (day + 719_468) % 146_097;
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let in_year = day - (365 * year + year / 4 - year / 100);
     (era * 400 + year) * 12 + (5 * in_year + 2) / 153

@@ -65,7 +65,8 @@ impl CloudInit {
     /// # Errors
     /// Names the first one that is unknown or wrong.
     pub fn from_parameters(all: &BTreeMap<String, String>) -> Result<Option<Self>, CloudInitError> {
-        let (mut read, mut is_on) = (Self::default(), true);
+        let mut read = Self::default();
+        let mut is_on = true;
         for (name, value) in all {
             let bad = |accepted| CloudInitError::BadValue(name.clone(), accepted);
             match name.as_str() {

@@ -96,7 +96,8 @@ mod tests {
     use crate::units::Timestamp;
 
     fn levels() -> (Cluster, NodeGroup) {
-        let (id, at) = (Uuid::nil(), Timestamp(0));
+        let id = Uuid::nil();
+        let at = Timestamp(0);
         let cluster = Cluster::new(ClusterUuid(id), "c".parse().expect("valid"), at);
         (cluster, NodeGroup::new(GroupUuid(id), "g".parse().expect("valid"), at))
     }

@@ -98,12 +98,14 @@ impl ExportConfig {
     /// When a line is neither the header of a section nor a key in one.
     pub fn parse(text: &str) -> Result<Self, ConfigSyntaxError> {
         let mut sections: BTreeMap<String, Section> = BTreeMap::new();
-        let (mut section, mut last) = (None, None);
+        let mut section = None;
+        let mut last = None;
         for (number, line) in (1..).zip(text.split('\n')) {
             let line = if section.is_some_and(is_verbatim) { line } else { line.trim_end() };
             let own = section.and_then(|name| sections.get_mut(name));
             let unescaped = |value: &str| value.replace("%%", "%");
-            let (header, pair) = (line.trim_end().strip_prefix('['), line.split_once('='));
+            let header = line.trim_end().strip_prefix('[');
+            let pair = line.split_once('=');
             match (own, last.zip(line.strip_prefix('\t')), pair) {
                 (Some(own), Some((key, more)), _) => {
                     let value = own.entry(String::from(key)).or_default();
@@ -112,7 +114,8 @@ impl ExportConfig {
                 _ if line.trim().is_empty() || line.starts_with(['#', ';']) => {}
                 _ if let Some(name) = header.and_then(|it| it.strip_suffix(']')) => {
                     sections.entry(name.to_owned()).or_default();
-                    (section, last) = (Some(name), None);
+                    section = Some(name);
+                    last = None;
                 }
                 (Some(own), _, Some((key, value))) => {
                     last = Some(key.trim());

@@ -31,8 +31,10 @@ impl NodeGroup {
     /// A new group that inherits everything from the cluster.
     #[must_use]
     pub fn new(uuid: GroupUuid, name: GroupName, at: Timestamp) -> Self {
-        let (settings, networks) = (GroupSettings::default(), BTreeMap::new());
-        let (serial, tags) = (Serial(1), Vec::new());
+        let settings = GroupSettings::default();
+        let networks = BTreeMap::new();
+        let serial = Serial(1);
+        let tags = Vec::new();
         Self { uuid, name, settings, networks, ctime: at, mtime: at, serial, tags }
     }
 }

@@ -286,7 +286,8 @@ mod tests {
     #[test]
     fn an_address_of_the_daemon_is_no_second_one() {
         let id = crate::ids::NodeUuid(uuid::Uuid::nil());
-        let (name, group) = (NodeName::new("node1").expect("valid"), GroupUuid(uuid::Uuid::nil()));
+        let name = NodeName::new("node1").expect("valid");
+        let group = GroupUuid(uuid::Uuid::nil());
         let mut node = Node::new(id, name, "192.0.2.1:1811".into(), group, Timestamp(0));
         assert_eq!((node.host(), node.own_secondary_ip()), ("192.0.2.1", None));
         node.secondary_ip = Some("192.0.2.1".parse().expect("an address"));

@@ -123,7 +123,9 @@ impl Node {
 
     fn set_role(&mut self, role: NodeRole) {
         let [(_, candidate), (_, drained), (_, offline)] = role.flags();
-        (self.master_candidate, self.drained, self.offline) = (candidate, drained, offline);
+        self.master_candidate = candidate;
+        self.drained = drained;
+        self.offline = offline;
     }
 
     /// Whether it is a witness that is in use: it holds the log and votes, so that two candidates
@@ -154,7 +156,8 @@ mod tests {
     use crate::units::Timestamp;
 
     fn node() -> Node {
-        let (id, group) = (NodeUuid(uuid::Uuid::nil()), GroupUuid(uuid::Uuid::nil()));
+        let id = NodeUuid(uuid::Uuid::nil());
+        let group = GroupUuid(uuid::Uuid::nil());
         let name = NodeName::new("node1").expect("valid");
         Node::new(id, name, "192.0.2.1:1811".into(), group, Timestamp(0))
     }

@@ -167,7 +167,8 @@ impl Ratio {
 
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, decimals) = (self.0 / 1000, format!("{:03}", self.0 % 1000));
+        let whole = self.0 / 1000;
+        let decimals = format!("{:03}", self.0 % 1000);
         match decimals.trim_end_matches('0') {
             "" => write!(f, "{whole}"),
             decimals => write!(f, "{whole}.{decimals}"),
@@ -355,7 +356,8 @@ impl SpecBounds {
     }
 
     fn refusal_of(&self, name: &str, shown: &str, value: u64) -> Option<String> {
-        let (min, max) = (self.min.get(name)?, self.max.get(name)?);
+        let min = self.min.get(name)?;
+        let max = self.max.get(name)?;
         let outside = value < min || value > max;
         outside.then(|| format!("{shown} value {value} is not in range [{min}, {max}]"))
     }

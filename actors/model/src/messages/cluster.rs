@@ -415,7 +415,8 @@ impl TokenIssue {
     /// For a node of which nothing else is said.
     #[must_use]
     pub fn new(node_name: NodeName, valid: Millis) -> Self {
-        let (terms, reason) = (NodeTerms::default(), Vec::new());
+        let terms = NodeTerms::default();
+        let reason = Vec::new();
         Self { node_name, valid, terms, readd: None, priority: 0, reason }
     }
 }

@@ -39,7 +39,8 @@ impl MergeTags {
     #[must_use]
     pub fn of(cluster: ClusterUuid) -> Self {
         let pending = format!("{PENDING}{cluster}");
-        let (candidate, was_up) = (format!("{pending}:candidate"), format!("{pending}:up"));
+        let candidate = format!("{pending}:candidate");
+        let was_up = format!("{pending}:up");
         Self { pending, candidate, was_up, added: format!("gantry:merged:{cluster}") }
     }
 }

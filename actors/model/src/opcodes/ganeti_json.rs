@@ -129,7 +129,8 @@ impl GanetiFields {
     }
 
     fn bad(&self, field: &'static str, value: &Value, expected: impl Into<String>) -> OpJsonError {
-        let (op_id, value) = (self.op_id, shown(value));
+        let op_id = self.op_id;
+        let value = shown(value);
         OpJsonError::BadValue { op_id, field, value, expected: expected.into() }
     }
 
@@ -433,7 +434,8 @@ fn dependency(value: &Value) -> Option<Dependency> {
 fn reasons(value: &Value) -> Option<Vec<Reason>> {
     let one = |value: &Value| {
         let [source, text, at_ns] = value.as_array()?.as_slice() else { return None };
-        let (source, text) = (source.as_str()?.to_owned(), text.as_str()?.to_owned());
+        let source = source.as_str()?.to_owned();
+        let text = text.as_str()?.to_owned();
         Some(Reason { source, text, at_ns: at_ns.as_u64()? })
     };
     value.as_array()?.iter().map(one).collect()
@@ -468,7 +470,9 @@ impl OpRequest {
         {
             given.insert("hotplug".to_owned(), Value::Bool(true));
         }
-        let (op_id, known, expected) = (*known, Vec::new(), Vec::new());
+        let op_id = *known;
+        let known = Vec::new();
+        let expected = Vec::new();
         let mut fields = GanetiFields { op_id, given, known, expected };
         let op = OpCode::read(op_id, &mut fields)?;
         let common = fields.common()?;

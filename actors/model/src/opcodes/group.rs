@@ -48,8 +48,12 @@ impl GroupSetParams {
     /// Changes nothing yet.
     #[must_use]
     pub fn new(group_name: GroupName) -> Self {
-        let (alloc_policy, ndparams, diskparams) = (None, None, None);
-        let (hv_state, disk_state, ipolicy) = (None, None, None);
+        let alloc_policy = None;
+        let ndparams = None;
+        let diskparams = None;
+        let hv_state = None;
+        let disk_state = None;
+        let ipolicy = None;
         Self { group_name, alloc_policy, ndparams, diskparams, hv_state, disk_state, ipolicy }
     }
 }

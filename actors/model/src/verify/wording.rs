@@ -81,7 +81,8 @@ impl Wording<'_> {
         }
         let oldest = part.nodes.iter().filter_map(|(_, at)| *at).min().filter(|at| *at < now);
         let oldest = oldest.map(|at| format!(", oldest result from {} ago", age(at, now)));
-        let (n_nodes, oldest) = (part.nodes.len(), oldest.unwrap_or_default());
+        let n_nodes = part.nodes.len();
+        let oldest = oldest.unwrap_or_default();
         lines.push(format!("* Gathering data ({n_nodes} nodes{oldest})"));
         for (node, at) in part.nodes.iter().filter(|_| self.verbose) {
             lines.push(match at {
@@ -115,7 +116,8 @@ impl Wording<'_> {
                 lines.push(self.line(finding));
                 let Some(since) = finding.since.filter(|_| !self.error_codes) else { continue };
                 let after = finding.cause.as_ref().map(|cause| format!(", after {cause}"));
-                let (age, after) = (age(since, now), after.unwrap_or_default());
+                let age = age(since, now);
+                let after = after.unwrap_or_default();
                 lines.push(printable(&format!("    first seen {age} ago{after}")));
             }
         }
@@ -165,7 +167,8 @@ mod tests {
 
     fn part(code: Code, text: &str) -> VerdictPart {
         let problem = Problem::new(code, text.into(), "run `it`".into());
-        let (since, cause) = (Some(Timestamp(0)), Some("job 7".into()));
+        let since = Some(Timestamp(0));
+        let cause = Some("job 7".into());
         VerdictPart {
             group: Some("default".parse().expect("valid")),
             findings: vec![Finding { object: "node2".into(), problem, since, cause }],

@@ -91,7 +91,9 @@ impl InstanceActor {
     /// may have changed.
     pub(crate) fn look(&mut self, ctx: &mut Context<Self>) {
         self.looks += 1;
-        let (number, env, instance) = (self.looks, Arc::clone(&self.env), self.instance);
+        let number = self.looks;
+        let env = Arc::clone(&self.env);
+        let instance = self.instance;
         let look = async move {
             let look = tokio::time::timeout(LOOK_TIMEOUT, env.find_guest(instance));
             look.await.unwrap_or_else(|_| {
@@ -132,7 +134,8 @@ impl InstanceActor {
         if matches!(what, PastMaster::Stop { .. }) {
             self.env.stops.begin(self.instance);
         }
-        let (env, instance) = (Arc::clone(&self.env), self.instance);
+        let env = Arc::clone(&self.env);
+        let instance = self.instance;
         let acting = async move {
             let _at_work = env.call_at_work();
             act_past_master(&env, instance, what, forced).await
@@ -313,7 +316,9 @@ impl Handler<ReadConsole> for InstanceActor {
         self.n_readers += 1;
         let wait = Duration::from(message.wait).min(WAIT_MAX);
         let until = (Instant::now() + wait).min(reply_by(ctx));
-        let (console, env, instance) = (self.console.clone(), Arc::clone(&self.env), self.instance);
+        let console = self.console.clone();
+        let env = Arc::clone(&self.env);
+        let instance = self.instance;
         let read = async move {
             let chunk = console.read(message.offset, until).await;
             if !chunk.closed || !chunk.bytes.is_empty() {
@@ -343,7 +348,8 @@ impl Handler<WriteConsole> for InstanceActor {
             );
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
-        let (console, until) = (self.console.clone(), reply_by(ctx));
+        let console = self.console.clone();
+        let until = reply_by(ctx);
         let instance = self.instance;
         let write = async move { console.write(message.bytes, until).await };
         ctx.spawn_then(write, move |_, written, _| {

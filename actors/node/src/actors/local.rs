@@ -180,7 +180,8 @@ impl Handler<QueryLocalGuests> for LocalActor {
         reply: Reply<Result<LocalGuests, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (env, system) = (Arc::clone(&self.env), ctx.system().clone());
+        let env = Arc::clone(&self.env);
+        let system = ctx.system().clone();
         let look = async move {
             let starts = env.journal("read last starts", |journal| journal.last_starts());
             let master = async {

@@ -82,7 +82,8 @@ impl MasterIpActor {
 
     /// Beside everything else.
     fn run_scripts(&self, hook: MasterHook, phase: HookPhase, has: &Has, ctx: &Context<Self>) {
-        let (env, cluster) = (Arc::clone(&self.env), has.cluster.clone());
+        let env = Arc::clone(&self.env);
+        let cluster = has.cluster.clone();
         let about = about(&has.address);
         let run = async move { drop(run_as_master(&env, hook, phase, &cluster, &about).await) };
         drop(ctx.system().spawn_task(run));
@@ -135,13 +136,15 @@ async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Don
         // It must not keep the new one away: a script may have been replaced because it fails.
         Some(former) if former.address != address => {
             if let Err(fault) = env.master_address.release(&former.address).await {
-                let (ip, fault) = (former.address.ip, fault.one_line());
+                let ip = former.address.ip;
+                let fault = fault.one_line();
                 tracing::warn!(%ip, fault, "the former master IP may still be active on this node");
             }
         }
         Some(_) | None => {}
     }
-    let (hook, told) = (MasterHook::IpTurnup, about(&address));
+    let hook = MasterHook::IpTurnup;
+    let told = about(&address);
     let denials = run_as_master(env, hook, HookPhase::Pre, &cluster, &told).await;
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
@@ -187,7 +190,8 @@ impl Actor for MasterIpActor {
 
 impl Handler<HoldMasterIp> for MasterIpActor {
     fn handle(&mut self, message: HoldMasterIp, reply: Reply<Done>, ctx: &mut Context<Self>) {
-        let (env, mut has) = (Arc::clone(&self.env), self.has.clone());
+        let env = Arc::clone(&self.env);
+        let mut has = self.has.clone();
         let held = async move {
             let held = hold(&env, &mut has, message).await;
             (has, held)
@@ -226,7 +230,8 @@ impl Handler<MasterHasChanged> for MasterIpActor {
         let env = Arc::clone(&self.env);
         drop(ctx.system().spawn_task(async move {
             let former = [("OLD_MASTER", former)];
-            let (hook, phase) = (MasterHook::Failover, HookPhase::Post);
+            let hook = MasterHook::Failover;
+            let phase = HookPhase::Post;
             drop(run_as_master(&env, hook, phase, &cluster, &former).await);
         }));
         reply.send(());

@@ -260,7 +260,8 @@ impl Handler<InstallReign> for NodeActor {
         reply: Reply<Result<ReignInstalled, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (env, reign) = (Arc::clone(&self.env), message.reign);
+        let env = Arc::clone(&self.env);
+        let reign = message.reign;
         let install = async move {
             let install = move |journal: &crate::journal::Journal| {
                 journal.install_reign(message.reign, &message.steps)
@@ -288,7 +289,8 @@ impl Handler<FollowMaster> for NodeActor {
         reply: Reply<Result<LogHeld, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (env, reign) = (Arc::clone(&self.env), message.reign);
+        let env = Arc::clone(&self.env);
+        let reign = message.reign;
         let following = async move {
             obey(&env, reign).await?;
             env.membership.follow_master(message).await
@@ -340,7 +342,8 @@ impl Handler<GatherFacts> for NodeActor {
         reply: Reply<Result<Vec<Fact>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (env, until) = (Arc::clone(&self.env), ctx.delivery().deadline);
+        let env = Arc::clone(&self.env);
+        let until = ctx.delivery().deadline;
         let gather = facts::gather(env, message.queries, self.guests(), until);
         ctx.spawn_then(gather, move |_, facts, _| reply.send(facts));
     }
@@ -353,7 +356,8 @@ impl Handler<QueryActors> for NodeActor {
         reply: Reply<Result<Vec<ActorRow>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (node, clock) = (self.env.name.as_str(), ctx.system().platform().clock());
+        let node = self.env.name.as_str();
+        let clock = ctx.system().platform().clock();
         let now = (clock.now(), clock.wall());
         reply.send(Ok(ctx.system().actors().iter().map(|info| row(node, info, now)).collect()));
     }

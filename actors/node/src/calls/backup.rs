@@ -56,7 +56,8 @@ async fn begin(
     call: &NodeBackup,
     outcome: &mut CallOutcome,
 ) -> Result<Option<Box<dyn Work>>, Failure> {
-    let (repository, keep) = (call.repository.clone(), call.repository.keep);
+    let repository = call.repository.clone();
+    let keep = call.repository.keep;
     let open = async || {
         let repository = call.repository.clone();
         on_thread(env, move || Archive::open(&repository)).await
@@ -77,14 +78,16 @@ async fn begin(
             return sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
         }
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
-            let (archive, target) = (open().await?, open_disk(env, &disk, true).await?);
+            let archive = open().await?;
+            let target = open_disk(env, &disk, true).await?;
             let new = move || Restore::new(archive, (&instance, id, &from), target, is_blank);
             Box::new(on_thread(env, new).await?)
         }
         BackupAction::Live(live) => {
             let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
             let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
-            let (archive, target) = (open().await?, open_disk(env, &disk, true).await?);
+            let archive = open().await?;
+            let target = open_disk(env, &disk, true).await?;
             let new = move || Restore::new(archive, (&live.name, live.id, &from), target, is_blank);
             Box::new(on_thread(env, new).await?)
         }

@@ -133,10 +133,11 @@ pub(super) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result
 impl CallHandler for DiskActivate {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (disk, verb) = (&self.disk, if self.active { "activate" } else { "deactivate" });
+            let disk = &self.disk;
+            let verb = if self.active { "activate" } else { "deactivate" };
             let attempted = format!("{verb} {}", name_of(disk));
-            let (storage, refused) =
-                (storage_of(env, disk, &attempted)?, |it| disk_fault(&it, &attempted));
+            let storage = storage_of(env, disk, &attempted)?;
+            let refused = |it| disk_fault(&it, &attempted);
             if self.active {
                 let device = storage.attach(disk).await.map_err(refused)?;
                 disk_links::add(env, disk, &device, None).await;
@@ -276,7 +277,8 @@ impl CallHandler for DiskWriteImage {
             let attempted = format!("write image {shown} to {}", name_of(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
             if is_download(&self.image) {
-                let (disk, image) = (&self.disk, (ImageUuid(self.disk.uuid.0), &*self.image));
+                let disk = &self.disk;
+                let image = (ImageUuid(self.disk.uuid.0), &*self.image);
                 let write =
                     async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
                 let written = super::images::with_raw(env, image, disk.instance, write).await;

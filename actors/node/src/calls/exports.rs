@@ -23,7 +23,8 @@ use crate::storage::exports::Exports;
 use crate::tables::grants::{DumpFile, Grant};
 
 pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Result<File, Failure> {
-    let (grant, file) = (env.grants.check(peer, dump)?, dump.file.clone());
+    let grant = env.grants.check(peer, dump)?;
+    let file = dump.file.clone();
     let exports = Exports::of(&env.state_dir);
     let open = move || match grant {
         Grant::Write(name) => exports.create_dump(&name, &file),
@@ -34,7 +35,8 @@ pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Resu
 
 /// Lists the exports, or reads the one in `path`.
 pub(crate) async fn look(env: &NodeEnv, path: Option<String>) -> Result<Fact, Fault> {
-    let (exports, attempted) = (Exports::of(&env.state_dir), "read the exports");
+    let exports = Exports::of(&env.state_dir);
+    let attempted = "read the exports";
     let look = move || match path {
         Some(path) => exports.find(&path).map(|found| Fact::Export(found.map(Box::new))),
         None => exports.list().map(Fact::Exports),
@@ -81,7 +83,8 @@ impl CallHandler for NodeExport {
             }
             Self::Remove { .. } => {}
         }
-        let (exports, call) = (Exports::of(&env.state_dir), self.clone());
+        let exports = Exports::of(&env.state_dir);
+        let call = self.clone();
         let failed = |error: Failure| {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                 .within("change the directory of exports")

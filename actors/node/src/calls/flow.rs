@@ -81,7 +81,8 @@ fn result_of(outcome: Result<CallOutcome, Fault>) -> StepResult {
 }
 
 async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
-    let (mut call, now) = (message.clone(), env.now());
+    let mut call = message.clone();
+    let now = env.now();
     call.call.forget_secrets();
     let begun = env.journal("begin a step", move |journal| journal.begin(&call, now)).await;
     begun.map_err(|error| {

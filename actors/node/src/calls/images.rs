@@ -59,7 +59,8 @@ impl BulkKind for ImageCopy {
 
 /// The part of the node that has the copy.
 pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
-    let (path, stream) = (ImageFiles::of(&env.state_dir, image).copy(), &mut stream);
+    let path = ImageFiles::of(&env.state_dir, image).copy();
+    let stream = &mut stream;
     let served = async {
         let opened = on_thread(&env, move || File::open(path)).await;
         say(stream, opened.as_ref().err()).await?;
@@ -104,8 +105,8 @@ async fn store(
         let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
         ImageFile::open(&image, &ImagePaths::anywhere())?.to_raw(&made, &new)
     };
-    let (converted, given) =
-        (env.content.work("convert an image", convert).await, without_query(&source.image));
+    let converted = env.content.work("convert an image", convert).await;
+    let given = without_query(&source.image);
     let explain =
         |error| ErrorChain(&error).to_string().replace(&own, given).replace(&own_inner, given);
     converted.map_err(explain)?;
@@ -220,8 +221,10 @@ async fn fetch(
     from: &[(NodeUuid, String)],
     instance: InstanceUuid,
 ) -> Result<CallOutcome, Failure> {
-    let (files, part) = (ImageFiles::of(&env.state_dir, image), instance.to_string());
-    let (copy, bytes) = (files.copy(), content.size.bytes());
+    let files = ImageFiles::of(&env.state_dir, image);
+    let part = instance.to_string();
+    let copy = files.copy();
+    let bytes = content.size.bytes();
     if on_thread(env, move || Ok(copy.metadata().is_ok_and(|it| it.len() == bytes))).await? {
         return Ok(CallOutcome::default());
     }
@@ -230,7 +233,8 @@ async fn fetch(
         let fetched = async {
             let mut stream = connect::<ImageCopy>(env.link.get(), *node, address, &image).await?;
             let first = hear(&mut stream).await??;
-            let (place, name) = (files.clone(), part.clone());
+            let place = files.clone();
+            let name = part.clone();
             let file = on_thread(env, move || {
                 place.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
             });
@@ -238,7 +242,9 @@ async fn fetch(
             let source = Source::Stream(&mut stream, Some(first));
             carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME).into())
                 .await?;
-            let (place, name, content) = (files.clone(), part.clone(), content.clone());
+            let place = files.clone();
+            let name = part.clone();
+            let content = content.clone();
             on_thread(env, move || place.keep(&name, Some(&content))).await
         };
         let Err(error) = fetched.await else {
@@ -266,7 +272,8 @@ async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
 }
 
 async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure> {
-    let (image, files) = (call.image, ImageFiles::of(&env.state_dir, call.image));
+    let image = call.image;
+    let files = ImageFiles::of(&env.state_dir, call.image);
     match &call.action {
         ImageAction::Download { source, report_after } => {
             Ok(match download::wait(env, image, source, (*report_after).into()).await? {

@@ -85,7 +85,8 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         else {
             continue;
         };
-        let (name, path) = (path.display().to_string(), path.clone());
+        let name = path.display().to_string();
+        let path = path.clone();
         let open =
             move || std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
         let attempted = format!("start instance {}", spec.name);

@@ -43,7 +43,8 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 const END_SECONDS_MAX: &str = "40";
 
 pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
-    let (scripts, attempted) = (Arc::clone(&env.scripts), "read the OS definitions");
+    let scripts = Arc::clone(&env.scripts);
+    let attempted = "read the OS definitions";
     let read = env.quick(attempted, move || scripts.os_definitions()).await;
     read.map_err(|error| pool_fault(&error, attempted))
 }
@@ -174,7 +175,8 @@ pub(super) fn variables(
         ("DEBUG_LEVEL", "0"),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let (mut all, hidden) = (call.env.clone(), hidden(call));
+    let mut all = call.env.clone();
+    let hidden = hidden(call);
     all.extend(own);
     for (index, path) in paths.iter().enumerate() {
         let path = path.display().to_string();
@@ -215,7 +217,8 @@ async fn run(
     definition: &OsDefinition,
     (paths, pipe): (&[PathBuf], Option<Pipe>),
 ) -> Result<(), Fault> {
-    let (log, mut n_shown) = (log_of(call, env), 0);
+    let log = log_of(call, env);
+    let mut n_shown = 0;
     env.on_path(USE_LOG, &log, make_room).await?;
     let variables = variables(call, definition, (paths, pipe.as_ref()));
     let command = command(call, definition, &log).only_env(variables);
@@ -232,7 +235,8 @@ async fn run(
         await_end(env, &log).await;
     }
     env.on_path(USE_LOG, &log, cut_to_limit).await?;
-    let (script, os) = (call.script.as_str(), &call.os);
+    let script = call.script.as_str();
+    let os = &call.os;
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
@@ -287,7 +291,8 @@ async fn watch(
     disks: &[PathBuf],
     n_shown: &mut u64,
 ) -> (FaultCode, String) {
-    let (log, mut before) = (&log_of(call, env), None);
+    let log = &log_of(call, env);
+    let mut before = None;
     let mut patience = env.stops.patience(call.instance, TIME_MAX);
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
@@ -345,7 +350,8 @@ fn make_room(log: &Path) -> io::Result<()> {
 }
 
 fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
-    let (mut file, mut bytes) = (std::fs::File::open(log)?, Vec::new());
+    let mut file = std::fs::File::open(log)?;
+    let mut bytes = Vec::new();
     let start = file.metadata()?.len().saturating_sub(TAIL_BYTES).max(from);
     file.seek(SeekFrom::Start(start))?;
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;

@@ -166,7 +166,8 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         actor.queue().at_work.insert(message.step);
         actor.call_begins(&message);
         let env = Arc::clone(actor.env());
-        let (step, call) = (message.step, message.call.wire_name());
+        let step = message.step;
+        let call = message.call.wire_name();
         // All that is logged on the way, down to the monitor of a guest, is known by it.
         let span = tracing::info_span!("node_call", trace = trace.map(display), %step, call);
         let told_in = span.clone();

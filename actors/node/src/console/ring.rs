@@ -117,7 +117,8 @@ mod tests {
         fn a_reader_that_keeps_up_sees_everything_once(
             writes in proptest::collection::vec((any::<u8>(), 0_usize..50_000), 0..20),
         ) {
-            let (mut ring, mut offset) = (ConsoleRing::new(), 0);
+            let mut ring = ConsoleRing::new();
+            let mut offset = 0;
             for (byte, n_bytes) in writes {
                 ring.push(&vec![byte; n_bytes]);
                 let Some(chunk) = ring.read(offset) else {

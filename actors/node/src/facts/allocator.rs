@@ -40,7 +40,8 @@ pub(super) async fn ask(
 /// # Errors
 /// When it is not there.
 pub(super) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
-    let (scripts, wanted) = (Arc::clone(&env.scripts), name.to_owned());
+    let scripts = Arc::clone(&env.scripts);
+    let wanted = name.to_owned();
     let found = env.quick("look for an iallocator", move || scripts.allocator(&wanted)).await;
     found.map_err(|error| pool_fault(&error, attempted))?.ok_or_else(|| {
         let text = format!("iallocator module '{name}' not found in the search path");

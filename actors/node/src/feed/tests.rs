@@ -430,7 +430,8 @@ impl World {
             Happening::Restart => {
                 let guests = self.feed.guests().cloned().collect();
                 let unreadable = self.feed.unreadable().values().cloned().collect();
-                let (info, first) = (self.feed.info().clone(), self.feed.next());
+                let info = self.feed.info().clone();
+                let first = self.feed.next();
                 self.feed = FeedState::new(info, guests, unreadable, first);
                 self.run += 1;
                 self.answers.clear();

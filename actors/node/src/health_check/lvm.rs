@@ -75,12 +75,14 @@ fn missing_filter(scanned: &[String]) -> Option<Problem> {
 }
 
 fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {
-    let (mut there, mut broken) = (BTreeMap::new(), BTreeSet::new());
+    let mut there = BTreeMap::new();
+    let mut broken = BTreeSet::new();
     for volume in volumes {
         there.insert((volume.group.as_str(), volume.name.as_str()), volume.size);
         broken.extend(volume.partial.then_some(&volume.group));
     }
-    let (mut ids, mut known) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut known = BTreeSet::new();
     for disk in &checkup.disks {
         let parts = disk.location.logical_volumes();
         let Some(data) = parts.first() else { continue };
@@ -137,7 +139,8 @@ mod tests {
             size: MiB(size),
             partial: false,
         };
-        let (volumes, mut found) = (Vec::from_iter(volumes.iter().map(report)), Default::default());
+        let volumes = Vec::from_iter(volumes.iter().map(report));
+        let mut found = Default::default();
         compare(
             "node1",
             &Checkup { pools, disks: vec![disk], ..Checkup::default() },

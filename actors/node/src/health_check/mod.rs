@@ -30,11 +30,13 @@ const STORAGE_TIME: Duration = CHECKUP_TIME.saturating_sub(Duration::from_secs(1
 /// Looks at the storage, one checkup at a time. A look at a hung mount never ends and keeps its
 /// thread, so it keeps its turn too: otherwise each checkup would take another thread.
 async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
-    let (own_env, asked) = (Arc::clone(env), checkup.clone());
+    let own_env = Arc::clone(env);
+    let asked = checkup.clone();
     let looking = async {
         let turn = Arc::clone(&env.checkup_turn).lock_owned().await;
         tokio::spawn(async move {
-            let (_turn, mut found) = (turn, Examination::default());
+            let _turn = turn;
+            let mut found = Examination::default();
             pools(&own_env, &asked, &mut found).await;
             lvm::examine(&own_env, &asked, &mut found).await;
             other_disks(&own_env, &asked, &mut found).await;
@@ -61,7 +63,8 @@ pub(crate) async fn examine(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examinatio
         tokio::join!(storage(env, checkup), neighbors::unreached(env, checkup));
     let mut found = Examination { version, unreached, ..found };
     hypervisors(env, checkup, &mut found.problems).await;
-    let (machine, state_dir) = (Arc::clone(&env.machine), env.state_dir.clone());
+    let machine = Arc::clone(&env.machine);
+    let state_dir = env.state_dir.clone();
     let asked = checkup.clone();
     match env.quick("examine the machine", move || machine.problems(&asked, &state_dir)).await {
         Ok(problems) => found.problems.extend(problems),

@@ -323,8 +323,11 @@ mod tests {
 
     #[test]
     fn a_disk_is_growing_until_the_guest_is_told_its_size() {
-        let (uuid, instance) = (DiskUuid(Uuid::nil()), InstanceUuid(Uuid::nil()));
-        let (size, mode, location) = (MiB(8), DiskMode::Rw, DiskLocation::Fake);
+        let uuid = DiskUuid(Uuid::nil());
+        let instance = InstanceUuid(Uuid::nil());
+        let size = MiB(8);
+        let mode = DiskMode::Rw;
+        let location = DiskLocation::Fake;
         let disk = Volume {
             uuid,
             instance,

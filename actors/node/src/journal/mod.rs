@@ -94,7 +94,8 @@ impl Journal {
     /// must not begin.
     pub fn begin(&self, call: &CallNode, now: Timestamp) -> Result<Begin, JournalError> {
         let encoded = tables::encode("intent", call)?;
-        let (step, settled_below) = (call.step, call.settled_below.min(call.step.job));
+        let step = call.step;
+        let settled_below = call.settled_below.min(call.step.job);
         let call = call.clone();
         let begin = self.disk.submit(move |tables| rules::begin(tables, &call, &encoded, now))?;
         self.forget_below(settled_below);

@@ -45,7 +45,8 @@ pub(super) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
         report(Code::NodeSetup, "/sys is not mounted".to_owned(), fix);
     }
     if DiskSpace::of(state_dir).is_ok_and(|space| space.free_bytes < STATE_FREE_BYTES_MIN) {
-        let (dir, least) = (state_dir.display(), STATE_FREE_BYTES_MIN >> 20);
+        let dir = state_dir.display();
+        let least = STATE_FREE_BYTES_MIN >> 20;
         let fix = format!("free some space on the file system that `df {dir}` shows");
         report(Code::NodeSetup, format!("{dir} has less than {least} MiB free"), fix);
     }

@@ -48,7 +48,8 @@ fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
 fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
     let (head, rest) = request.split_at_checked(HEAD_BYTES)?;
     let options = rest.strip_prefix(&COOKIE).filter(|_| head[0] == 1)?;
-    let (own, server) = (address.octets(), SERVICE_ADDRESS.octets());
+    let own = address.octets();
+    let server = SERVICE_ADDRESS.octets();
     let kind = match option(options, KIND)? {
         [DISCOVER] => OFFER,
         // A client that renews has its address in the head.
@@ -78,7 +79,8 @@ pub(super) async fn serve(
     socket: std::net::UdpSocket,
     address: Ipv4Addr,
 ) -> io::Result<Infallible> {
-    let (socket, mut request) = (UdpSocket::from_std(socket)?, [0; 1500]);
+    let socket = UdpSocket::from_std(socket)?;
+    let mut request = [0; 1500];
     loop {
         let length = socket.recv(&mut request).await?;
         if let Some(reply) = reply(&request[..length], address) {

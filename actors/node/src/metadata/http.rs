@@ -187,7 +187,8 @@ mod tests {
 
     fn answers() -> Answers {
         let one = |name: &str| [(name.to_owned(), "1".to_owned())];
-        let (public, private) = (one("a").into(), one("b").into_iter().collect());
+        let public = one("a").into();
+        let private = one("b").into_iter().collect();
         Answers {
             metadata: Metadata { os: "noop".into(), public, private },
             secret: one("c").into_iter().collect(),

@@ -84,7 +84,8 @@ fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError
 
 /// Without empty lines and comments; nothing if there is no such file.
 fn lines(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, DefinitionError> {
-    let (path, mut text) = (dir.join(file), String::new());
+    let path = dir.join(file);
+    let mut text = String::new();
     let unreadable = |source| DefinitionError::Unreadable { file, source };
     match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -23,7 +23,8 @@ const BOOT_FILE: &str = ".boot";
 /// Links an attached disk, if it has a path.
 pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<&InstanceName>) {
     let Device::Path(device) = at else { return };
-    let (device, id) = (device.clone(), disk.uuid.to_string());
+    let device = device.clone();
+    let id = disk.uuid.to_string();
     let name = name.map(|name| format!("{name}:{}", disk.index));
     let boot = env.boot_id().await.unwrap_or_default().to_string();
     change(env, move |dir| {

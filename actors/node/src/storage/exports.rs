@@ -84,7 +84,8 @@ impl Exports {
             opened => unless_missing(opened)?,
         };
         let Some(file) = file else { return Ok(None) };
-        let (about, mut text) = (file.metadata()?, String::new());
+        let about = file.metadata()?;
+        let mut text = String::new();
         if about.len() > CONFIG_BYTES_MAX as u64 {
             return Err(io::Error::other(format!("{CONFIG} exceeds {CONFIG_BYTES_MAX} bytes")));
         }
@@ -95,7 +96,8 @@ impl Exports {
             let dump = dump_in(&dir, file).and_then(|path| self.open(&path)?.metadata());
             Some((file.clone(), dump.ok()?.len()))
         };
-        let (path, dump_bytes) = (dir.display().to_string(), config.dumps().filter_map(length));
+        let path = dir.display().to_string();
+        let dump_bytes = config.dumps().filter_map(length);
         let dump_bytes = dump_bytes.collect();
         Ok(Some(FoundExport {
             path,
@@ -135,7 +137,8 @@ impl Exports {
 
     pub(crate) fn finish(&self, name: &InstanceName, config: &ExportConfig) -> io::Result<PathBuf> {
         let [done, new, old] = self.places(name);
-        let (is_new, mut complete) = (new.try_exists()?, config.clone());
+        let is_new = new.try_exists()?;
+        let mut complete = config.clone();
         // So that an import notices a copy that was cut short.
         for (key, file) in config.dumps() {
             let dump = dump_in(if is_new { &new } else { &done }, file)?;
@@ -249,7 +252,8 @@ mod tests {
     #[test]
     fn no_name_or_link_leads_out_of_the_directory() {
         let dir = tempfile::tempdir().expect("made");
-        let (exports, other) = (exports(dir.path()), dir.path().join(CONFIG));
+        let exports = exports(dir.path());
+        let other = dir.path().join(CONFIG);
         let FoundExport { path, stamp, .. } = found(&exports);
         std::fs::write(&other, "[export]\n").expect("written");
         std::os::unix::fs::symlink(&other, Path::new(&path).join("link")).expect("linked");

@@ -130,8 +130,10 @@ mod tests {
     #[test]
     fn a_guest_comes_only_from_the_node_and_in_the_epoch_that_were_named() {
         let [from, other] = [1, 2].map(|n| NodeUuid(Uuid::from_u128(n)));
-        let (instance, epoch) = (InstanceUuid(Uuid::from_u128(3)), RunEpoch(2));
-        let (hypervisor, endpoint) = (HypervisorKind::Fake, Some(Endpoint::SharedWorld));
+        let instance = InstanceUuid(Uuid::from_u128(3));
+        let epoch = RunEpoch(2);
+        let hypervisor = HypervisorKind::Fake;
+        let endpoint = Some(Endpoint::SharedWorld);
         let arrivals = Arrivals::default();
         let coming = Coming { instance, epoch };
         arrivals.check(&peer(from), &coming).expect_err("it is not awaited yet");

@@ -64,8 +64,10 @@ impl Departures {
         call: &InstanceMigrate,
         start: impl FnOnce(Departure) -> Work,
     ) -> (Work, watch::Receiver<Progress>) {
-        let (urge, progress) = (Urge::default(), watch::Sender::new(Progress::default()));
-        let (key, told) = ((call.epoch, call.stage), progress.subscribe());
+        let urge = Urge::default();
+        let progress = watch::Sender::new(Progress::default());
+        let key = (call.epoch, call.stage);
+        let told = progress.subscribe();
         let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
         let departure = Departure {
             instance: call.instance,

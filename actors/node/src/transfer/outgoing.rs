@@ -117,7 +117,8 @@ async fn depart(
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(hypervisor.kind(), &attempted));
     };
-    let (tunnels, (failed, has_failed)) = (passage.tunnels.clone(), oneshot::channel());
+    let tunnels = passage.tunnels.clone();
+    let (failed, has_failed) = oneshot::channel();
     let migrate = async move {
         let sent = moves.migrate(departure, &passage).await;
         // If it needed no way, nobody opens one any more.

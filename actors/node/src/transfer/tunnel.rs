@@ -25,7 +25,8 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 /// Carries bytes in both directions until one side ends. The hypervisors then see their sockets
 /// close.
 pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
-    let (BulkStream { mut writer, mut reader }, (mut from, mut to)) = (stream, socket.split());
+    let BulkStream { mut writer, mut reader } = stream;
+    let (mut from, mut to) = socket.split();
     let outward = async {
         loop {
             let mut piece = Vec::with_capacity(PIECE_BYTES);

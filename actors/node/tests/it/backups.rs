@@ -14,7 +14,8 @@ use crate::every_call::prepare_repository;
 fn a_restore_does_not_continue_that_of_a_lost_job() {
     simulate(async {
         let bench = Bench::new();
-        let (node, disk) = (bench.boot().await, disk(&bench));
+        let node = bench.boot().await;
+        let disk = disk(&bench);
         let call = |work, action, time| NodeBackup {
             work: Uuid::from_u128(work),
             action,
@@ -37,7 +38,9 @@ fn a_restore_does_not_continue_that_of_a_lost_job() {
             series: 1,
             other_series: Vec::new(),
         };
-        let (instance, id, from) = (new.name.clone(), new.id, disk.uuid.to_string());
+        let instance = new.name.clone();
+        let id = new.id;
+        let from = disk.uuid.to_string();
         let restore =
             BackupAction::Restore { instance, id, from, disk: Box::new(disk), is_blank: false };
         node.done(&message(3, call(1, BackupAction::Create(Box::new(new)), 60_000))).await;

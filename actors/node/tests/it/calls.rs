@@ -179,7 +179,8 @@ fn a_guest_has_one_call_at_a_time_and_a_node_many() {
         node.done(&message(1, start(1))).await;
         bench.world.set_deaf(WEB1, true).await.expect("set");
         let begun = Instant::now();
-        let (stopped, again) = (message(2, stop(10_000)), message(3, start(2)));
+        let stopped = message(2, stop(10_000));
+        let again = message(3, start(2));
         let (stopped, again) = tokio::join!(node.done(&stopped), node.done(&again));
         assert_eq!(stopped.notes, ["it did not shut down in time and was killed"]);
         assert!(again.notes.is_empty());

@@ -21,8 +21,11 @@ pub(crate) fn original(bench: &Bench) -> Volume {
 
 /// From a node that this one has no link to.
 fn fetch(bench: &Bench) -> DiskFetch {
-    let (disk, from, source_address) = (disk(bench), original(bench).uuid, "127.0.0.1:1".into());
-    let (offset, size) = (MiB(0), MiB(1));
+    let disk = disk(bench);
+    let from = original(bench).uuid;
+    let source_address = "127.0.0.1:1".into();
+    let offset = MiB(0);
+    let size = MiB(1);
     DiskFetch {
         disk,
         offset,
@@ -36,8 +39,8 @@ fn fetch(bench: &Bench) -> DiskFetch {
 }
 
 pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapshot {
-    let (snapshot, hypervisor) =
-        (gantry_model::ids::SnapshotUuid(Uuid::max()), HypervisorKind::Fake);
+    let snapshot = gantry_model::ids::SnapshotUuid(Uuid::max());
+    let hypervisor = HypervisorKind::Fake;
     InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(bench)], action }
 }
 
@@ -109,7 +112,8 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
 
 /// Snapshots need LVM, which the lab has.
 fn capture() -> gantry_model::rpc::calls::InstanceCapture {
-    let (hypervisor, disks) = (HypervisorKind::Fake, Vec::new());
+    let hypervisor = HypervisorKind::Fake;
+    let disks = Vec::new();
     gantry_model::rpc::calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
 }
 

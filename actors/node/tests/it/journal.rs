@@ -80,7 +80,8 @@ fn a_step_is_new_then_open_then_finished() {
 #[test]
 fn everything_is_there_after_opening_again() {
     let (dir, journal) = journal();
-    let (over, open) = (delay(step(1, 0), 10), delay(step(1, 1), 10));
+    let over = delay(step(1, 0), 10);
+    let open = delay(step(1, 1), 10);
     journal.begin(&over, NOW).expect("new");
     journal.finish(over.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
@@ -168,7 +169,8 @@ fn an_open_start_that_was_overtaken_is_refused() {
 #[test]
 fn a_new_reign_is_installed_with_the_results_so_far() {
     let (_dir, journal) = journal();
-    let (over, open) = (delay(step(1, 0), 10), delay(step(1, 1), 10));
+    let over = delay(step(1, 0), 10);
+    let open = delay(step(1, 1), 10);
     journal.begin(&over, NOW).expect("new");
     journal.finish(over.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
@@ -239,11 +241,13 @@ fn a_result_stays_what_it_was() {
 fn concurrent_writers_share_flushes() {
     const WRITERS: u64 = 32;
     let (_dir, journal) = journal();
-    let (journal, barrier) = (Arc::new(journal), Arc::new(Barrier::new(WRITERS as usize)));
+    let journal = Arc::new(journal);
+    let barrier = Arc::new(Barrier::new(WRITERS as usize));
     let before = journal.flushes();
     let threads: Vec<_> = (0..WRITERS)
         .map(|i| {
-            let (journal, barrier) = (journal.clone(), barrier.clone());
+            let journal = journal.clone();
+            let barrier = barrier.clone();
             std::thread::spawn(move || {
                 let call = delay(step(1 + i, 0), 10);
                 barrier.wait();

@@ -92,12 +92,15 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 #[ignore = "needs QEMU"]
 async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() {
     let dir = StateDir(tempfile::Builder::new().prefix("gn").tempdir_in("/tmp").expect("made"));
-    let (path, leader) = (dir.0.path(), Leader::default());
-    let (file, links) = (path.join("disks/web1"), path.join("run/instance-disks"));
+    let path = dir.0.path();
+    let leader = Leader::default();
+    let file = path.join("disks/web1");
+    let links = path.join("run/instance-disks");
     let location = DiskLocation::File { path: file.to_string_lossy().into_owned() };
     let disk = Volume { location, ..disk(&Bench::new()) };
     let spec = guest(disk.clone());
-    let (by_name, by_id) = (format!("{}:0", spec.name), disk.uuid.to_string());
+    let by_name = format!("{}:0", spec.name);
+    let by_id = disk.uuid.to_string();
     let targets = || [&by_name, &by_id].map(|link| links.join(link).canonicalize().ok());
 
     let agent = Agent::with_kvm(path, 1, &leader).await;
@@ -106,7 +109,8 @@ async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() 
     agent.stop().await;
     let agent = Agent::with_kvm(path, 2, &leader).await;
     assert_eq!(targets(), [Some(file.clone()), Some(file.clone())]);
-    let (hypervisor, disks) = (HypervisorKind::Kvm, vec![disk.clone()]);
+    let hypervisor = HypervisorKind::Kvm;
+    let disks = vec![disk.clone()];
     let stop = InstanceStop { instance: WEB1, hypervisor, timeout: Millis(0), epoch: None, disks };
     agent.done(3, stop).await;
     assert!(!links.join(&by_name).is_symlink() && !links.join(&by_id).is_symlink());

@@ -127,7 +127,8 @@ fn a_node_that_cannot_see_its_guests_does_not_say_it_is_ready() {
     simulate(async {
         let bench = Bench::new();
         let hypervisors = HypervisorRegistry::new().with(minimal(false));
-        let (system, config) = (system(), config(bench.dir.path(), hypervisors));
+        let system = system();
+        let config = config(bench.dir.path(), hypervisors);
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
         let started = NodeSide::start(&system, config, journal).await;
         assert!(matches!(started, Err(StartError::Adopt(_))), "{started:?}");
@@ -138,7 +139,8 @@ fn a_node_that_cannot_see_its_guests_does_not_say_it_is_ready() {
 #[test]
 fn a_node_reports_the_resources_of_its_hypervisor() {
     simulate(async {
-        let (bench, system) = (Bench::new(), system());
+        let bench = Bench::new();
+        let system = system();
         let config = config(bench.dir.path(), HypervisorRegistry::new().with(minimal(true)));
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
         let _side = NodeSide::start(&system, config, journal).await.expect("starts");
@@ -156,7 +158,8 @@ fn a_node_reports_the_resources_of_its_hypervisor() {
 #[test]
 fn a_hypervisor_that_cannot_pause_does_not_start_the_guest_instead() {
     simulate(async {
-        let (hypervisor, spec) = (minimal(true), spec(1));
+        let hypervisor = minimal(true);
+        let spec = spec(1);
         let error = hypervisor.start_paused(&spec, &[]).await.expect_err("unsupported");
         assert!(matches!(error, HvError::Unsupported { .. }), "{error}");
         assert_eq!(hypervisor.query(spec.instance).await.expect("asks"), None);

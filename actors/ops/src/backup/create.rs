@@ -37,7 +37,8 @@ fn of_running(
     instance: &Instance,
     node: &Node,
 ) -> Result<(BackupSource, Vec<Volume>), Fault> {
-    let (kind, name) = (instance.hypervisor(), &instance.name);
+    let kind = instance.hypervisor();
+    let name = &instance.name;
     let hvparams = guest::cluster(state)?.hvparams_of(instance);
     let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough());
     if kind == HypervisorKind::Kvm && !is_passed {
@@ -84,7 +85,8 @@ impl LogicalUnit for BackupCreate {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
         let instance = guest::find(state, &self.instance_name)?.as_ref();
-        let (node, id) = (guest::primary(state, instance)?, BackupId(facts.now.0));
+        let node = guest::primary(state, instance)?;
+        let id = BackupId(facts.now.0);
         check_readable(instance)?;
         if let Some(disk) = instance.disks.iter().find(|disk| disk.size > DISK_SIZE_MAX) {
             return Err(wrong_state(format!("disk {} is larger than 16 TiB", disk.index)));
@@ -111,8 +113,8 @@ impl LogicalUnit for BackupCreate {
                 .collect(),
         };
         let says = format!("Backing up instance {} to repository {}", new.name, repository.name);
-        let (action, words) =
-            (BackupAction::Create(Box::new(new)), ["back up the disks".into(), says]);
+        let action = BackupAction::Create(Box::new(new));
+        let words = ["back up the disks".into(), says];
         let task =
             Task::new((node.uuid, guest::derived(facts, "work", 0)), repository, action, words);
         Ok(Plan { id, instance: instance.clone(), reads, task })
@@ -120,8 +122,8 @@ impl LogicalUnit for BackupCreate {
 
     fn steps(&self, Plan { instance, reads, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let capture = |take| {
-            let (hypervisor, disks) =
-                (instance.hypervisor(), snapshots(instance).unwrap_or_default());
+            let hypervisor = instance.hypervisor();
+            let disks = snapshots(instance).unwrap_or_default();
             let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
             Act::call(instance.primary, call)
         };

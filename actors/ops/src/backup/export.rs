@@ -211,7 +211,8 @@ impl LogicalUnit for BackupExport {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let (mut queries, node) = (guest::all_queries(state, instance)?, instance.primary);
+        let mut queries = guest::all_queries(state, instance)?;
+        let node = instance.primary;
         queries.extend(Asked::of(&[], state)?.queries(&FactQuery::Exports));
         queries.extend(Replicas::of(instance, node).queries());
         queries.extend(disk_sizes::queries(instance));
@@ -229,7 +230,8 @@ impl LogicalUnit for BackupExport {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?.as_ref();
-        let (node, target) = (guest::primary(state, instance)?, usable(state, &self.target_node)?);
+        let node = guest::primary(state, instance)?;
+        let target = usable(state, &self.target_node)?;
         check_exportable(instance, target)?;
         need(facts, target, &Question::exports())?;
         guest::not_elsewhere(state, facts, instance, None)?;
@@ -238,7 +240,8 @@ impl LogicalUnit for BackupExport {
         if runs && self.remove_instance && !self.shutdown {
             return Err(wrong_state("Can not remove instance without shutting it down before"));
         }
-        let (mut restart, zeroing) = (None, zeroing(self, (state, facts), instance)?);
+        let mut restart = None;
+        let zeroing = zeroing(self, (state, facts), instance)?;
         if runs && may_restart(self, instance) {
             // The guest must not be stopped if it could not be started again.
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
@@ -300,7 +303,8 @@ impl LogicalUnit for BackupExport {
     /// If it fails while the guest is down, the watcher starts it again.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let Plan { instance, target, .. } = plan;
-        let (name, id) = (|| instance.name.clone(), instance.uuid);
+        let name = || instance.name.clone();
+        let id = instance.uuid;
         let on_target = |call: NodeExport| Act::call(target.uuid, call);
         let begin =
             on_target(NodeExport::Begin { name: name(), instance: id, from: plan.node.uuid });
@@ -349,7 +353,8 @@ impl LogicalUnit for BackupExport {
 }
 
 fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Vec<Step> {
-    let (instance, hypervisor) = (plan.instance.uuid, plan.instance.hypervisor());
+    let instance = plan.instance.uuid;
+    let hypervisor = plan.instance.hypervisor();
     let capture = |take| {
         Act::call(
             plan.node.uuid,

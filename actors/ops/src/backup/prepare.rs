@@ -66,7 +66,8 @@ impl LogicalUnit for BackupPrepare {
             let marks = self.mark && self.offer.contains(SECRET);
             let needed = if marks { AdminState::Down } else { AdminState::Offline };
             if instance.admin_state != needed {
-                let (needed, present) = (needed.as_str(), instance.admin_state.as_str());
+                let needed = needed.as_str();
+                let present = instance.admin_state.as_str();
                 return Err(wrong_state(format!(
                     "instance {name} is marked {present}, not {needed}"
                 )));
@@ -98,7 +99,8 @@ impl LogicalUnit for BackupPrepare {
         let replicas = Replicas::among(disks.clone(), node);
         let withdraw = Act::call(node, NodeExport::Withdraw { instance: instance.uuid });
         let set = |state, expected| {
-            let (instance, change) = (instance.uuid, InstanceChange::AdminState(state));
+            let instance = instance.uuid;
+            let change = InstanceChange::AdminState(state);
             Act::change(ConfigDelta::InstanceChange { instance, expected, change })
         };
         let mark = |step: Step| Vec::from_iter(self.mark.then_some(step));

@@ -50,7 +50,8 @@ impl LogicalUnit for BackupPrune {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
-        let (repository, victims) = (find(state, self.repository.as_ref())?, victims(self)?);
+        let repository = find(state, self.repository.as_ref())?;
+        let victims = victims(self)?;
         let found = need(facts, master(state)?, &Question::victims(repository, victims.clone()))?;
         match &victims {
             Victims::Instance(name) if found.is_empty() => return Err(none_of(name)),

@@ -30,7 +30,8 @@ fn pairs(
     instance: &Instance,
     found: &FoundExport,
 ) -> Result<Vec<(Volume, String)>, Fault> {
-    let (n_disks, n_stored) = (instance.disks.len(), found.dump_bytes.len());
+    let n_disks = instance.disks.len();
+    let n_stored = found.dump_bytes.len();
     if op.disks.is_empty() && n_disks != n_stored {
         let text = format!("the instance has {n_disks} disk(s), and the backup {n_stored}");
         return Err(wrong_input(text + "; choose some with --disks"));
@@ -63,7 +64,8 @@ fn pairs(
                 other.index
             )));
         }
-        let (own, bytes) = (disk.uuid.to_string(), found.dump_bytes.get(from).copied());
+        let own = disk.uuid.to_string();
+        let bytes = found.dump_bytes.get(from).copied();
         let is_same = value("origin") == Some(&disk.lasting_id().to_string());
         if !is_same && is_stored(disk) {
             return Err(wrong_input(format!(
@@ -114,7 +116,8 @@ impl LogicalUnit for BackupRestoreDisks {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
         let instance = guest::find(state, &self.instance_name)?;
-        let (node, name) = (guest::primary(state, instance)?, &instance.name);
+        let node = guest::primary(state, instance)?;
+        let name = &instance.name;
         // The watcher must not start a guest whose restore has failed halfway.
         if instance.admin_state == AdminState::Up
             || guest::running(facts, instance, node)?.is_some()
@@ -126,7 +129,8 @@ impl LogicalUnit for BackupRestoreDisks {
         check_writable(instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let found = need(facts, node, &question(self, state)?)?;
-        let (id, source) = (BackupId(found.stamp), self.source.as_ref().unwrap_or(name));
+        let id = BackupId(found.stamp);
+        let source = self.source.as_ref().unwrap_or(name);
         let pairs = pairs(self, instance, found)?;
         let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
         let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
@@ -134,7 +138,9 @@ impl LogicalUnit for BackupRestoreDisks {
         let verify =
             Task::new((node.uuid, guest::derived(facts, "verify", 0)), repository, verify, words);
         let restore = |(disk, from): (Volume, String)| {
-            let (instance, index, target) = (source.clone(), disk.index, Box::new(disk.clone()));
+            let instance = source.clone();
+            let index = disk.index;
+            let target = Box::new(disk.clone());
             let action =
                 BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
             let words = [format!("restore disk {index}"), format!("Restoring disk {index}")];

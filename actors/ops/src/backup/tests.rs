@@ -43,7 +43,8 @@ fn a_replica_that_is_behind_is_not_captured() {
 
 #[test]
 fn an_instance_is_removed_only_after_its_export_is_settled() {
-    let (rig, op) = (with_running(), export(json!({ "remove_instance": true })));
+    let rig = with_running();
+    let op = export(json!({ "remove_instance": true }));
     let all = all_steps(&op, &rig.check(&op).expect("accepted"));
     let settled = all.iter().position(|step| step.settles).expect("one settles");
     assert!(
@@ -55,7 +56,8 @@ fn an_instance_is_removed_only_after_its_export_is_settled() {
 // covers: S77
 #[test]
 fn an_import_gives_back_the_same_instance() {
-    let (before, mut rig) = (with_running(), with_export());
+    let before = with_running();
+    let mut rig = with_export();
     rig.run(import(json!({ "identify_defaults": true })));
     let shape = |rig: &Rig| {
         let it = rig.state.instances.values().next().expect("one").clone();
@@ -82,7 +84,8 @@ fn an_import_holds_only_its_instance_while_it_copies() {
 
 #[test]
 fn the_address_of_a_running_import_is_not_given_to_another_instance() {
-    let (mut rig, op) = (with_export(), import(json!({})));
+    let mut rig = with_export();
+    let op = import(json!({}));
     let all = all_steps(&op, &rig.check(&op).expect("accepted"));
     for step in all.iter().take_while(|step| !step.name.starts_with("import disk")) {
         rig.act(&step.act).expect("done");

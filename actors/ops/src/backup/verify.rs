@@ -27,8 +27,8 @@ impl LogicalUnit for BackupVerify {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
-        let (repository, id) =
-            (find(state, self.repository.as_ref())?, backup_id(self.backup.as_ref())?);
+        let repository = find(state, self.repository.as_ref())?;
+        let id = backup_id(self.backup.as_ref())?;
         let action =
             BackupAction::Verify { instance: self.instance_name.clone(), id, disks: vec![] };
         let work = (master(state)?.uuid, guest::derived(facts, "work", 0));

@@ -103,7 +103,8 @@ fn lines(former: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> 
         lines.push(format!("Changing the master IP from {} to {}", ip(former), ip(settings)));
     }
     if former.netdev != settings.netdev {
-        let (from, to) = (netdev(former), netdev(settings));
+        let from = netdev(former);
+        let to = netdev(settings);
         lines.push(format!("Changing master_netdev from {from} to {to}"));
     }
     if let Some(netmask) = settings.netmask.filter(|_| former.netmask != settings.netmask) {

@@ -138,7 +138,8 @@ impl LogicalUnit for ClusterSetParams {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let (expected, cluster) = (plan.cluster.serial, plan.cluster.clone());
+        let expected = plan.cluster.serial;
+        let cluster = plan.cluster.clone();
         let mut deltas = vec![ConfigDelta::ClusterSet { expected, cluster }];
         deltas.extend(plan.promoted.deltas());
         deltas.extend(plan.others.iter().cloned());

@@ -167,7 +167,8 @@ fn trust(change: TrustChange) -> Act {
 }
 
 fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret) -> Step {
-    let (authority, secret) = (successor.clone(), secret.clone());
+    let authority = successor.clone();
+    let secret = secret.clone();
     let fingerprint = successor.fingerprint.clone();
     let offline: Vec<&str> = plan.offline.iter().map(|node| node.name.as_str()).collect();
     let left_out = match offline.as_slice() {

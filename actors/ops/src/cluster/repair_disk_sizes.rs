@@ -126,7 +126,8 @@ impl LogicalUnit for ClusterRepairDiskSizes {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (evidence, mut plan) = (Evidence::of_facts(state, facts, Depth::Live), Plan::default());
+        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let mut plan = Plan::default();
         for instance in instances(self, state)? {
             for disk in &instance.disks {
                 let subject = || format!("Disk {} of instance {}", disk.index, instance.name);

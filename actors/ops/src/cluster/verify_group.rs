@@ -77,7 +77,8 @@ impl LogicalUnit for ClusterVerifyGroup {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let (cluster, group) = (guest::cluster(state)?, state.find_group(&self.group_name)?.uuid);
+        let cluster = guest::cluster(state)?;
+        let group = state.find_group(&self.group_name)?.uuid;
         let evidence = Evidence::of_facts(state, facts, Depth::Live);
         let mut part = verify::groups(state, &evidence, Some(group))?.pop().unwrap_or_default();
         verify::shorten(&mut part);

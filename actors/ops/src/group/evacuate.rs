@@ -46,7 +46,8 @@ impl LogicalUnit for GroupEvacuate {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
-        let (iallocator, leaving) = (self.iallocator.as_ref(), leaving(self, state)?);
+        let iallocator = self.iallocator.as_ref();
+        let leaving = leaving(self, state)?;
         let mut plan = evacuation::plan(iallocator, (state, facts), leaving, self.force_failover)?;
         let later = plan.jobs.iter_mut().skip(1).filter(|_| self.sequential);
         for op in later.flat_map(|job| &mut job.ops) {

@@ -39,7 +39,8 @@ impl LogicalUnit for GroupSetParams {
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
-        let (cluster, group) = (guest::cluster(state)?, super::find(state, &self.group_name)?);
+        let cluster = guest::cluster(state)?;
+        let group = super::find(state, &self.group_name)?;
         let settings = super::changed(self, cluster, group.settings.clone())?;
         let [old, new] =
             [&group.settings, &settings].map(|it| it.policy.limits_over(&cluster.policy));
@@ -58,7 +59,8 @@ impl LogicalUnit for GroupSetParams {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let (group, settings) = (plan.group.uuid, Box::new(plan.group.settings.clone()));
+        let group = plan.group.uuid;
+        let settings = Box::new(plan.group.settings.clone());
         let set = Act::change(ConfigDelta::GroupSet { group, settings });
         let step = Step::new(format!("modify node group {}", plan.group.name), set);
         vec![step.says_if(plan.warning.clone())]

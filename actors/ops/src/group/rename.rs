@@ -56,7 +56,8 @@ impl LogicalUnit for GroupRename {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let (group, name) = (plan.group, self.new_name.clone());
+        let group = plan.group;
+        let name = self.new_name.clone();
         let step = format!("rename node group {} to {name}", plan.old_name);
         vec![Step::new(step, Act::change(ConfigDelta::GroupRename { group, name }))]
     }

@@ -234,7 +234,8 @@ fn the_cluster_waits_shortly_for_scripts_of_ordinary_nodes_and_not_for_those_aft
 }
 
 fn denial(node: u8) -> HookFailure {
-    let (node, script) = (node_name(node).to_string(), "instance-start-pre.d/10-ask".into());
+    let node = node_name(node).to_string();
+    let script = "instance-start-pre.d/10-ask".into();
     HookFailure { node, script, output: "no owner".into() }
 }
 

@@ -32,7 +32,8 @@ impl LogicalUnit for ImageCapture {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         state.check_new_image(&self.image_name)?;
         let instance = guest::find(state, &self.instance_name)?;
-        let (node, name) = (guest::primary(state, instance)?, &instance.name);
+        let node = guest::primary(state, instance)?;
+        let name = &instance.name;
         let has_data = instance.disk_template.rules().kind != DiskKind::Record;
         let Some(disk) = instance.disks.first().filter(|disk| has_data && !disk.is_firmware())
         else {

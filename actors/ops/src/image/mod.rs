@@ -88,7 +88,8 @@ impl NewImage {
         });
         let is_known = content.is_some();
         let content = content.unwrap_or_default();
-        let (name, source) = (self.name.clone(), self.source.clone());
+        let name = self.name.clone();
+        let source = self.source.clone();
         let says = format!(
             "Adding image {name}, for disks of {} or more; use it with -o image:{name}",
             content.size

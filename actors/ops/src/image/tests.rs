@@ -33,8 +33,8 @@ fn a_creation_fails_if_its_image_is_removed_meanwhile() {
 
 #[test]
 fn a_change_of_the_cluster_keeps_an_image_that_was_added_meanwhile() {
-    let (mut rig, change) =
-        (Rig::new(), op("CLUSTER_SET_PARAMS", json!({ "max_running_jobs": 3 })));
+    let mut rig = Rig::new();
+    let change = op("CLUSTER_SET_PARAMS", json!({ "max_running_jobs": 3 }));
     let steps = all_steps(&change, &rig.check(&change).expect("accepted"));
     rig.run(add());
     steps.iter().for_each(|step| rig.act(&step.act).expect("done"));
@@ -43,7 +43,8 @@ fn a_change_of_the_cluster_keeps_an_image_that_was_added_meanwhile() {
 
 #[test]
 fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
-    let (mut rig, mut create) = (with_image(Rig::new()), install());
+    let mut rig = with_image(Rig::new());
+    let mut create = install();
     let defaults = json!({ "image:": { "user": "all", "dns": "192.0.2.53" } });
     rig.run(op("CLUSTER_SET_PARAMS", json!({ "osparams": defaults })));
     create.osparams.insert("user".into(), "own".into());

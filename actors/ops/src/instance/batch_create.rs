@@ -70,7 +70,8 @@ impl LogicalUnit for InstanceMultiAlloc {
     const UPDATES_CONFIG: bool = false;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let (chooses, n_instances) = (needs_nodes(self), self.instances.len());
+        let chooses = needs_nodes(self);
+        let n_instances = self.instances.len();
         if n_instances == 0 || n_instances > if chooses { PLACED_MAX } else { INSTANCES_MAX } {
             return Err(wrong_input(format!(
                 "instances: a batch has 1 to {PLACED_MAX} instances, or up to {INSTANCES_MAX} if \
@@ -118,9 +119,11 @@ impl LogicalUnit for InstanceMultiAlloc {
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
         let places = needs_nodes(self).then(|| choice(self, state, facts)?.choose_all());
-        let (places, mut plan) = (places.transpose()?, Plan::default());
+        let places = places.transpose()?;
+        let mut plan = Plan::default();
         for one in &self.instances {
-            let (name, mut one) = (one.instance_name.clone(), one.clone());
+            let name = one.instance_name.clone();
+            let mut one = one.clone();
             match places.as_ref().map(|places| places.of(&name)) {
                 Some(Err(why)) => {
                     plan.jobs
@@ -130,7 +133,8 @@ impl LogicalUnit for InstanceMultiAlloc {
                     continue;
                 }
                 Some(Ok(nodes)) => {
-                    (one.pnode, one.snode) = (nodes.first().cloned(), nodes.get(1).cloned());
+                    one.pnode = nodes.first().cloned();
+                    one.snode = nodes.get(1).cloned();
                     one.group_name = None;
                 }
                 None => {}

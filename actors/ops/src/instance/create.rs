@@ -261,7 +261,8 @@ fn last_steps(
     (plan, mut adds): (&Plan, Step),
     done: &[StepRecord],
 ) -> Vec<Step> {
-    let (instance, mut steps) = (&plan.instance, Vec::new());
+    let instance = &plan.instance;
+    let mut steps = Vec::new();
     if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
         steps = Replicas::of(instance, secondary).await_copy(instance, done);
         if !op.live {
@@ -308,7 +309,8 @@ fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, F
     let node = find_node(op, state)?;
     // One that may not be used is not asked either: it might not answer.
     check_node(node)?;
-    let (node, cluster) = (node.uuid, guest::cluster(state)?);
+    let node = node.uuid;
+    let cluster = guest::cluster(state)?;
     queries.push((node, FactQuery::Node));
     if let Some(secondary) = find_secondary(op, state)? {
         check_secondary(secondary, node)?;
@@ -353,7 +355,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     if op.pnode.is_none() {
         let choice = placing::choice(op, state, facts)?;
         let chosen = choice.choose()?;
-        let (pnode, snode) = (chosen.first().cloned(), chosen.get(1).cloned());
+        let pnode = chosen.first().cloned();
+        let snode = chosen.get(1).cloned();
         let placed = InstanceCreate { pnode, snode, ..op.clone() };
         let choice = Some(choice.says(&op.instance_name, &chosen));
         return Ok(Plan { chosen, choice, ..decide(&placed, state, facts)? });

@@ -78,7 +78,8 @@ impl Inquiry for InstanceQueryData {
     }
 
     fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
-        let (mut runs, mut replicas) = (BTreeMap::new(), Replicas::new());
+        let mut runs = BTreeMap::new();
+        let mut replicas = Replicas::new();
         for (node, query, fact) in &facts.answers {
             match (query, fact) {
                 (FactQuery::Guest { instance, .. }, Fact::Guest(report)) => {
@@ -104,8 +105,8 @@ fn details(
     runs: Option<bool>,
     replicas: &Replicas,
 ) -> Result<Value, Fault> {
-    let (fields, names) =
-        (COLUMNS.map(|(_, column)| column.to_owned()), [instance.name.to_string()]);
+    let fields = COLUMNS.map(|(_, column)| column.to_owned());
+    let names = [instance.name.to_string()];
     let table =
         gantry_engine::query::configured(state, None, Resource::Instance, (&fields, &names))?;
     let cells = table.rows.into_iter().flatten().zip(table.fields);
@@ -114,8 +115,8 @@ fn details(
     let defaults = guest::defaults(state, instance.primary)?;
     let nics = instance.nics.iter().map(|nic| {
         let network = nic.network.and_then(|it| state.networks.get(&it));
-        let (name, params) =
-            (network.map(|it| json!({ "name": it.name })), defaults.nic_parameters(nic));
+        let name = network.map(|it| json!({ "name": it.name }));
+        let params = defaults.nic_parameters(nic);
         json!([
             nic.name,
             nic.uuid,
@@ -154,7 +155,8 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
         }
         return all;
     };
-    let (primary, minor) = (instance.primary, link.minor);
+    let primary = instance.primary;
+    let minor = link.minor;
     all["logical_id"] = json!([primary, secondary, link.port, minor, minor, null]);
     all["drbd_info"] = json!({
         "primary_node": state.name_of_node(primary), "primary_minor": minor,

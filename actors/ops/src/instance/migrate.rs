@@ -211,7 +211,8 @@ fn cannot_move(
     instance: &Instance,
     facts: &Facts,
 ) -> Result<Option<String>, Fault> {
-    let (name, source) = (&instance.name, guest::primary_even_if_offline(state, instance)?);
+    let name = &instance.name;
+    let source = guest::primary_even_if_offline(state, instance)?;
     if source.offline {
         return Ok(Some(format!("node {} is marked offline", source.name)));
     }

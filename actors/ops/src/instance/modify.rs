@@ -301,7 +301,8 @@ impl LogicalUnit for InstanceSetParams {
 
 /// The instance with all changes.
 fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-    let (cluster, old) = (guest::cluster(state)?, guest::find(state, &op.instance_name)?.as_ref());
+    let cluster = guest::cluster(state)?;
+    let old = guest::find(state, &op.instance_name)?.as_ref();
     let node = guest::primary_even_if_offline(state, old)?;
     let report = guest::running(facts, old, node).ok().flatten();
     let runs = report.is_some_and(|report| !report.state.is_over());
@@ -347,7 +348,8 @@ fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(),
     let asked = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
     given(asked.map(|(_, _, answer)| answer), &plan.node)?;
     let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
-    let (old, new) = (old?, new?);
+    let old = old?;
+    let new = new?;
     if plan.new.admin_state == AdminState::Up && new.memory > old.memory {
         guest::has_memory(state, facts, &plan.node, &new)?;
     }
@@ -361,7 +363,9 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
         osparams: it.osparams.clone(),
         osparams_private: it.osparams_private.clone(),
     };
-    let (primary, epoch, stopped) = (new.primary, new.run_epoch, !plan.node.offline);
+    let primary = new.primary;
+    let epoch = new.run_epoch;
+    let stopped = !plan.node.offline;
     let changes = [
         // Also if nothing differs, so that the serial is always checked.
         Some(InstanceChange::Hardware(Box::new(Hardware::of(&allocated(new, done))))),

@@ -59,9 +59,10 @@ pub struct Plan {
 }
 
 fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance, &'a Node), Fault> {
-    let (instance, target) =
-        (guest::find(state, &op.instance_name)?, node::find(state, &op.target_node)?);
-    let (name, template) = (&instance.name, instance.disk_template);
+    let instance = guest::find(state, &op.instance_name)?;
+    let target = node::find(state, &op.target_node)?;
+    let name = &instance.name;
+    let template = instance.disk_template;
     let better = match template.rules().reach {
         Reach::Node => None,
         Reach::Pair => Some("`gnt-instance move -n PRIMARY:SECONDARY`, or `migrate`"),
@@ -129,8 +130,8 @@ impl LogicalUnit for InstanceMove {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (old, target) = find(self, state)?;
-        let (source, compression) =
-            (guest::primary(state, old)?.as_ref(), compression(self, state)?);
+        let source = guest::primary(state, old)?.as_ref();
+        let compression = compression(self, state)?;
         check_finished(old).and(super::snapshots::check_none(old, &old.disks))?;
         guest::not_elsewhere(state, facts, old, None)?;
         let lines =
@@ -217,7 +218,8 @@ impl LogicalUnit for InstanceMove {
 /// The instance gets its new node and its new disks at once.
 fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
     let new = &disk_sizes::allocated(new, done);
-    let (primary, epoch) = (target.uuid, spec.epoch);
+    let primary = target.uuid;
+    let epoch = spec.epoch;
     let changes = [
         (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
         (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
@@ -230,7 +232,9 @@ fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step
 
 /// The steps for one disk. A part that fails is copied again; those before it stay.
 fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Step> {
-    let (source, target, index) = (plan.source.uuid, plan.target.uuid, to.index);
+    let source = plan.source.uuid;
+    let target = plan.target.uuid;
+    let index = to.index;
     let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
     let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
     let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
@@ -245,11 +249,14 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
     let is_its =
         |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
     let mut failures = done.iter().filter(is_its).map(StepRecord::has_failed);
-    let (is_blank, mut n_retries) = (reads_as_zeros(to, done), 0);
+    let is_blank = reads_as_zeros(to, done);
+    let mut n_retries = 0;
     for (offset, size) in parts(MiB(0), to.size) {
         loop {
-            let (disk, source_address) = (plan.new.volume(to, target), plan.source.address.clone());
-            let (from, compression) = (from.uuid, plan.compression);
+            let disk = plan.new.volume(to, target);
+            let source_address = plan.source.address.clone();
+            let from = from.uuid;
+            let compression = plan.compression;
             let fetch = DiskFetch {
                 disk,
                 offset,

@@ -136,7 +136,8 @@ impl LogicalUnit for InstanceReinstall {
         let differs = os != instance.os
             || osparams != instance.osparams
             || private != instance.osparams_private;
-        let (instance, disk) = (instance.as_ref().clone(), disk.clone());
+        let instance = instance.as_ref().clone();
+        let disk = disk.clone();
         let new = Instance {
             os: os.clone(),
             osparams: osparams.clone(),

@@ -22,8 +22,8 @@ impl LogicalUnit for InstanceRelocate {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<FollowUps, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let (primary, secondary) =
-            (node::find(state, &self.pnode)?, node::find(state, &self.snode)?);
+        let primary = node::find(state, &self.pnode)?;
+        let secondary = node::find(state, &self.snode)?;
         if !instance.disk_template.is_mirrored() {
             let template = instance.disk_template;
             return Err(wrong_state(format!(
@@ -33,8 +33,8 @@ impl LogicalUnit for InstanceRelocate {
             return Err(wrong_input("The secondary node cannot be the primary node"));
         }
         check_usable(primary).and(check_usable(secondary))?;
-        let (mut plan, nodes) =
-            (FollowUps::default(), [primary, secondary].map(|it| it.name.clone()));
+        let mut plan = FollowUps::default();
+        let nodes = [primary, secondary].map(|it| it.name.clone());
         evacuation::add_job(&mut plan, state, (instance, &nodes), false);
         if plan.jobs.is_empty() {
             return Err(wrong_state(format!(

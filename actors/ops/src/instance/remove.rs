@@ -94,7 +94,9 @@ fn remove_disk(
     disk: &Disk,
     op: &InstanceRemove,
 ) -> impl Iterator<Item = Step> {
-    let (ignored, index, primary) = (op.ignore_failures, disk.index, instance.primary);
+    let ignored = op.ignore_failures;
+    let index = disk.index;
+    let primary = instance.primary;
     instance.nodes().map(move |node| {
         let name = match node == primary {
             true => format!("remove disk {index}"),

@@ -38,7 +38,8 @@ pub(crate) fn give_to(
     disk.location = location;
     let new = instance.volume(disk, instance.primary);
     let rename = |from: &Volume, to: &Volume, owner: &InstanceName| {
-        let (from, owner) = (from.location.clone(), Some(owner.clone()));
+        let from = from.location.clone();
+        let owner = Some(owner.clone());
         Act::call(instance.primary, DiskRename { disk: to.clone(), from, owner })
     };
     let step = Step::new(format!("rename disk {}", disk.index), rename(&old, &new, new_owner));
@@ -99,8 +100,8 @@ impl LogicalUnit for InstanceRename {
         NameCheck::check(state, facts)?;
         guest::check_stopped(state, facts, instance, "rename")?;
         let scripts = || {
-            let (new, node) =
-                (renamed(instance, &self.new_name).0, guest::primary(state, instance)?);
+            let new = renamed(instance, &self.new_name).0;
+            let node = guest::primary(state, instance)?;
             let (scripts, _) = Scripts::of((state, facts), (&new, node), &SecretParams::default())?;
             Ok::<_, Fault>(scripts.with("OLD_INSTANCE_NAME", &instance.name))
         };

@@ -35,7 +35,8 @@ impl Subject {
         let Self { instance, snapshot } = self;
         let mut disks = instance.volumes(instance.primary);
         disks.retain(|disk| snapshot.disks.contains(&disk.uuid));
-        let (hypervisor, snapshot) = (instance.hypervisor(), snapshot.uuid);
+        let hypervisor = instance.hypervisor();
+        let snapshot = snapshot.uuid;
         let call =
             InstanceSnapshot { instance: instance.uuid, hypervisor, snapshot, disks, action };
         Act::call(instance.primary, call)

@@ -60,7 +60,8 @@ pub fn plan(
     asked: &Merge,
     at: Timestamp,
 ) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
-    let (ours, theirs) = (guest::cluster(state)?, &asked.holdings.cluster);
+    let ours = guest::cluster(state)?;
+    let theirs = &asked.holdings.cluster;
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
     match &asked.holdings.successor {
         _ if ours.uuid == theirs.uuid => {
@@ -104,7 +105,8 @@ impl Draft<'_> {
     }
 
     fn readiness(&mut self, ours: &Cluster) {
-        let (holdings, level) = (&self.asked.holdings, self.state.level);
+        let holdings = &self.asked.holdings;
+        let level = self.state.level;
         let obstacles = [
             (holdings.level != level, "it has another state level; upgrade both to one version"),
             (holdings.is_merging, "it is taking over another cluster; finish that merge first"),

@@ -27,8 +27,8 @@ type Ids<T> = BTreeMap<T, T>;
 impl Draft<'_> {
     pub(super) fn objects(&mut self) {
         let holdings = &self.asked.holdings;
-        let (tags, n_conflicts) =
-            (MergeTags::of(holdings.cluster.uuid), self.report.conflicts.len());
+        let tags = MergeTags::of(holdings.cluster.uuid);
+        let n_conflicts = self.report.conflicts.len();
         let networks: Ids<_> =
             holdings.networks.iter().map(|it| (it.uuid, self.network(it))).collect();
         let groups: Ids<_> =
@@ -107,7 +107,8 @@ impl Draft<'_> {
     }
 
     fn join_groups(&mut self, ours: &NodeGroup, theirs: NodeGroup) {
-        let (name, group) = (&ours.name, ours.uuid);
+        let name = &ours.name;
+        let group = ours.uuid;
         let Some(cluster) = self.state.cluster.clone() else { return };
         // What the nodes inherit counts, not which level sets it.
         let [own, other] = [ours, &theirs].map(|it| {
@@ -245,7 +246,8 @@ impl Ports {
             && link.ports().any(|port| self.ours.contains(&port))
             && let Some(port) = self.take(PORT_SPARE_LAST)
         {
-            (link.port, link.minor) = (port, port - PORT_FIRST);
+            link.port = port;
+            link.minor = port - PORT_FIRST;
         }
     }
 }

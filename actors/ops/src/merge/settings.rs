@@ -18,7 +18,8 @@ impl Draft<'_> {
             self.differs(difference);
         }
         let mut cluster = ours.clone();
-        let (own, other) = (&mut cluster.settings, &theirs.settings);
+        let own = &mut cluster.settings;
+        let other = &theirs.settings;
         let is_new = |pattern: &&String| !ours.settings.reserved_lvs.contains(pattern);
         own.reserved_lvs.extend(other.reserved_lvs.iter().filter(is_new).cloned());
         match (&own.communication_network, &other.communication_network) {
@@ -43,7 +44,8 @@ impl Draft<'_> {
                 Some(_) => self.differs(format!("the private parameters of OS {os} differ")),
                 None => {
                     self.report.warnings.push(format!("OS {os} will get its private parameters"));
-                    let (os, parameters) = (os.clone(), parameters.clone());
+                    let os = os.clone();
+                    let parameters = parameters.clone();
                     self.add(ConfigDelta::OsPrivate { os, parameters }, "try again");
                 }
             }
@@ -61,7 +63,8 @@ impl Draft<'_> {
     /// What its instances and disks cannot do without.
     fn needs(&mut self, ours: &Cluster) {
         let holdings = &self.asked.holdings;
-        let (instances, theirs) = (holdings.instances.iter(), &holdings.cluster);
+        let instances = holdings.instances.iter();
+        let theirs = &holdings.cluster;
         for kind in instances.clone().map(Instance::hypervisor).collect::<BTreeSet<_>>() {
             if !ours.enabled_hypervisors.contains(&kind) {
                 self.conflict(format!(
@@ -84,7 +87,8 @@ impl Draft<'_> {
                      --enabled-disk-templates` here"
                 ));
             } else {
-                let (own, other) = (pool(ours, template), pool(theirs, template));
+                let own = pool(ours, template);
+                let other = pool(theirs, template);
                 for difference in differences("", &own, &other) {
                     self.conflict(format!("{difference}, and its {template} disks need that"));
                 }
@@ -134,7 +138,8 @@ fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
 /// What instances and nodes inherit from `cluster`, for the hypervisors and templates of both.
 fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
     let settings = &cluster.settings;
-    let (mut hvparams, mut diskparams) = (json!({}), json!({}));
+    let mut hvparams = json!({});
+    let mut diskparams = json!({});
     for kind in
         cluster.enabled_hypervisors.iter().filter(|it| other.enabled_hypervisors.contains(it))
     {

@@ -28,7 +28,8 @@ fn merge(rig: &Rig) -> Merge {
     let group = GroupUuid(Uuid::from_u128(0xea58));
     other.groups[0].uuid = group;
     other.nodes = [4, 5].map(|it| Node { group, master_candidate: it == 4, ..node(it) }).into();
-    let (name, admin_state) = (InstanceName::new("db1").expect("valid"), AdminState::Up);
+    let name = InstanceName::new("db1").expect("valid");
+    let admin_state = AdminState::Up;
     other.instances =
         vec![Instance { uuid: DB1, name, primary: node_id(4), admin_state, ..instance() }];
     let groups = Some(SameGroups::Rename);
@@ -51,10 +52,12 @@ fn with_web1(web1: Instance) -> Rig {
 // covers: C258
 #[test]
 fn nodes_arrive_offline_and_instances_stopped() {
-    let (rig, tags) = (Rig::new(), MergeTags::of(ClusterUuid(Uuid::from_u128(0xea57))));
+    let rig = Rig::new();
+    let tags = MergeTags::of(ClusterUuid(Uuid::from_u128(0xea57)));
     let asked = merge(&rig);
     let state = merged(rig, &asked);
-    let (node4, db1) = (&state.nodes[&node_id(4)], &state.instances[&DB1]);
+    let node4 = &state.nodes[&node_id(4)];
+    let db1 = &state.instances[&DB1];
     assert!(node4.offline && !node4.master_candidate);
     assert_eq!(node4.tags, [tags.pending.clone(), tags.candidate]);
     assert_eq!(
@@ -150,7 +153,8 @@ fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> 
     let before = rig.state.revision;
     rig.config(&[change]).expect("accepted");
     let expected = if is_checked_again { rig.state.revision } else { before };
-    let (successor, epochs) = (successor(&rig), vec![(instance().uuid, instance().run_epoch)]);
+    let successor = successor(&rig);
+    let epochs = vec![(instance().uuid, instance().run_epoch)];
     let ended = rig.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
     assert_eq!(rig.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
     ended.err().map(|fault| fault.message)

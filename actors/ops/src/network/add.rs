@@ -15,7 +15,8 @@ use crate::steps::guest;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage, wrong_input};
 
 fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
-    let (mut pools, mut reserved) = (AddressSet::default(), AddressSet::default());
+    let mut pools = AddressSet::default();
+    let mut reserved = AddressSet::default();
     pools.extend(op.add_pools.iter().copied());
     reserved.extend(op.add_reserved_ips.iter().copied());
     // The network and broadcast addresses. As in Ganeti, an operator can release them.

@@ -39,7 +39,8 @@ impl LogicalUnit for NetworkConnect {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Connection, Fault> {
         let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
-        let (network, group) = (&plan.network, &plan.group.name);
+        let network = &plan.network;
+        let group = &plan.group.name;
         if let Some(NicParams { mode, link, .. }) = &plan.params {
             plan.lines.push(format!(
                 " - WARNING: Network '{}' is already mapped to group '{group}' ({mode} on {link}); \

@@ -28,10 +28,12 @@ impl LogicalUnit for NetworkDisconnect {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Connection, Fault> {
         let mut plan = Connection::find(state, &self.network_name, &self.group_name)?;
-        let (network, group) = (&plan.network, &plan.group);
+        let network = &plan.network;
+        let group = &plan.group;
         let users = state.instances_in(group.uuid);
         let users = users.filter(|it| it.nics.iter().any(|nic| nic.network == Some(network.uuid)));
-        let (network, group) = (&network.name, &group.name);
+        let network = &network.name;
+        let group = &group.name;
         if let Some(names) = some_names(users.map(|instance| &instance.name)) {
             let text = format!("these instances of group {group} use network {network}: {names}");
             return Err(wrong_state(text));
@@ -52,7 +54,8 @@ impl LogicalUnit for NetworkDisconnect {
     }
 
     fn steps(&self, plan: &Connection, _done: &[StepRecord]) -> Vec<Step> {
-        let (network, group) = (&plan.network.name, &plan.group.name);
+        let network = &plan.network.name;
+        let group = &plan.group.name;
         vec![plan.step(format!("disconnect network {network} from {group}"))]
     }
 }

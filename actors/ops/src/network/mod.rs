@@ -84,7 +84,9 @@ impl Connection {
     }
 
     fn step(&self, name: String) -> Step {
-        let (network, group, params) = (self.network.uuid, self.group.uuid, self.params.clone());
+        let network = self.network.uuid;
+        let group = self.group.uuid;
+        let params = self.params.clone();
         let act = Act::change(ConfigDelta::NetworkConnect { network, group, params });
         Step::new(name, act).says_if(log_entry(&self.lines))
     }

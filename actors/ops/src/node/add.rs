@@ -71,7 +71,8 @@ impl LogicalUnit for NodeAdd {
         }
         let terms = &self.terms;
         let group = check_terms(state, terms)?;
-        let (uuid, name) = (self.node_uuid, self.node_name.clone());
+        let uuid = self.node_uuid;
+        let name = self.node_name.clone();
         let node = Node {
             master_candidate: terms.master_capable && state.pool_has_room(),
             master_capable: terms.master_capable,
@@ -96,7 +97,8 @@ impl LogicalUnit for NodeAdd {
     }
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
-        let (primary, terms) = (host_of(&self.address), &self.terms);
+        let primary = host_of(&self.address);
+        let terms = &self.terms;
         let secondary = terms.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
         HookEnv::about(&self.node_name)
             .set("NODE_NAME", &self.node_name)

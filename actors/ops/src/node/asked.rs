@@ -49,7 +49,8 @@ impl<'a> Asked<'a> {
         facts: &'f Facts,
         question: &Question<T>,
     ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
-        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut silent = Vec::new();
         for node in self.0.iter().copied() {
             match facts.get(node.uuid, question.query()) {
                 Some(Fact::No { reason } | Fact::Unreachable { reason }) => {

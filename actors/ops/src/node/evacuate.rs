@@ -39,7 +39,8 @@ fn to_one_node(
     leaving: Leaving<'_>,
     target: &NodeName,
 ) -> Result<FollowUps, Fault> {
-    let (node, mut plan) = (find(state, target)?, FollowUps::default());
+    let node = find(state, target)?;
+    let mut plan = FollowUps::default();
     check_usable(node)?;
     let own = leaving.instances.iter().filter(|it| it.primary == node.uuid);
     if let Some(names) = some_names(own.map(|instance| &instance.name)) {

@@ -175,7 +175,8 @@ impl LogicalUnit for NodeSetParams {
         let is_asked = !might_demote(self) && self.vm_capable != Some(false);
         let is_told = self.offline != Some(true);
         let with = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
-        let (pre, post) = (with(is_asked.then_some(node)), with(is_told.then_some(node)));
+        let pre = with(is_asked.then_some(node));
+        let post = with(is_told.then_some(node));
         Some(Hook { pre, ..Hook::on("node-modify", HookObject::Node, post) })
     }
 
@@ -190,7 +191,8 @@ impl LogicalUnit for NodeSetParams {
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = &self.node_name;
-        let (node, expected) = (plan.node, Some(plan.serial));
+        let node = plan.node;
+        let expected = Some(plan.serial);
         let change = Box::new(plan.change.clone());
         let mut deltas = vec![ConfigDelta::NodeChange { node, expected, change }];
         deltas.extend(plan.promoted.deltas());

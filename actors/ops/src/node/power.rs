@@ -166,7 +166,8 @@ fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, 
 
 /// Whoever runs the helper cannot tell how it went.
 fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
-    let (name, command) = (&master.name, op.command);
+    let name = &master.name;
+    let command = op.command;
     let instead = match state.oob_program(master) {
         Some(program) => format!(
             "run '{program} {command} {name}' if you want to operate on the master regardless"
@@ -271,7 +272,8 @@ impl<'a> Walk<'a> {
     }
 
     fn ask(&mut self, machine: &Machine, program: &str, action: OobAction) -> Option<OobOutcome> {
-        let (program, about) = (program.to_owned(), machine.name.clone());
+        let program = program.to_owned();
+        let about = machine.name.clone();
         let call = NodeOob { program, action, about, timeout: self.op.timeout.0 };
         let name = format!("{action} of node {} out of band", machine.name);
         let step = Step::new(name, Act::call(self.master, call)).may_fail();

@@ -73,7 +73,8 @@ impl Promoted {
 
 /// Whether only one node votes. Of several witnesses, only one can.
 fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bool {
-    let (mut candidates, mut has_witness) = (promoted, false);
+    let mut candidates = promoted;
+    let mut has_witness = false;
     for node in nodes {
         candidates += usize::from(node.role() == NodeRole::Candidate);
         has_witness |= node.is_witness();

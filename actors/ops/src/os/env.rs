@@ -34,8 +34,10 @@ pub(super) fn of_instance(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<BTreeMap<String, String>, Fault> {
-    let (defaults, mut env) = (guest::defaults(state, instance.primary)?, Env::default());
-    let (cluster, hvparams) = (defaults.cluster, defaults.cluster.hvparams_of(instance));
+    let defaults = guest::defaults(state, instance.primary)?;
+    let mut env = Env::default();
+    let cluster = defaults.cluster;
+    let hvparams = defaults.cluster.hvparams_of(instance);
     let frontend = |name| match hvparams.get(name) {
         Some(ParamRef::Text(text)) => Some(text),
         _ => None,
@@ -68,8 +70,8 @@ pub(super) fn of_instance(
     }
     env.set("NIC_COUNT", instance.nics.len());
     for (index, nic) in instance.nics.iter().enumerate() {
-        let (name, params) =
-            (|part: &str| format!("NIC_{index}_{part}"), defaults.nic_parameters(nic));
+        let name = |part: &str| format!("NIC_{index}_{part}");
+        let params = defaults.nic_parameters(nic);
         let link = Some(&params.link).filter(|link| !link.is_empty());
         env.set(name("MAC"), &nic.mac);
         env.set(name("UUID"), nic.uuid);

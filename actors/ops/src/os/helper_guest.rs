@@ -87,7 +87,8 @@ impl Helper {
     ) -> Result<Self, Fault> {
         let image = ("zeroing-image", &*guest::cluster(state)?.settings.zeroing_image);
         let mut helper = Self::new(state, instance, image, timeout)?;
-        let (spec, node) = (&mut helper.call.spec, guest::primary(state, instance)?);
+        let spec = &mut helper.call.spec;
+        let node = guest::primary(state, instance)?;
         guest::not_offline(instance)?;
         if let Some(question) = Self::zeroing_image(state) {
             need(facts, node, &question)?;
@@ -96,7 +97,8 @@ impl Helper {
         let least = memory::least(state, instance);
         // An installation may be what repairs the disks.
         spec.balloon = guest::fits_on_node(state, facts, node, &own, least)?;
-        (spec.nics, spec.metadata) = (Vec::new(), None);
+        spec.nics = Vec::new();
+        spec.metadata = None;
         Ok(helper)
     }
 
@@ -115,7 +117,8 @@ impl Helper {
 
     /// `finish` adapts the step that runs it.
     pub(super) fn steps_with(&self, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
-        let (instance, epoch) = (self.call.spec.instance, self.call.spec.epoch);
+        let instance = self.call.spec.instance;
+        let epoch = self.call.spec.epoch;
         let change = InstanceChange::Start { epoch, remember: false };
         let begin = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
         let begin = self.is_known.then(|| Step::new("begin the run of the helper guest", begin));

@@ -149,7 +149,8 @@ impl Scripts {
     pub(super) fn verify(&self) -> Option<Step> {
         let is_parameter = |(name, _): &(String, String)| name.starts_with("OSP_");
         let env: BTreeMap<_, _> = self.call.env.clone().into_iter().filter(is_parameter).collect();
-        let (script, disks) = (OsScript::Verify, Vec::new());
+        let script = OsScript::Verify;
+        let disks = Vec::new();
         let call = InstanceRunOsScript { script, disks, env, ..self.call.clone() };
         self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
     }

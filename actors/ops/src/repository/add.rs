@@ -116,7 +116,8 @@ impl LogicalUnit for RepositorySet {
         new.keep.monthly = self.keep_monthly.unwrap_or(new.keep.monthly);
         new.tag = self.tag.clone().or(new.tag).filter(|tag| !tag.is_empty());
         if let Some(text) = &self.schedule {
-            (new.schedule, new.done_until) = (schedule(text)?, facts.now);
+            new.schedule = schedule(text)?;
+            new.done_until = facts.now;
         }
         let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
         if has_key && self.place.is_none() {

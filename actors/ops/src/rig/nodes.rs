@@ -121,7 +121,8 @@ impl Nodes {
                 None => return fail(format!("disk {} is not there", call.disk.index)),
             },
             NodeCall::DiskRename(call) => {
-                let (id, from) = ((node, call.disk.uuid), call.from.to_string());
+                let id = (node, call.disk.uuid);
+                let from = call.from.to_string();
                 match (&call.owner, self.volumes.remove(&(node, from))) {
                     (Some(_), Some(size)) => {
                         self.disks.insert(id, None);

@@ -27,9 +27,11 @@ pub(crate) fn import(more: Value) -> OpCode {
 
 /// `web1` runs on node 2, with two files and an interface.
 pub(crate) fn with_running() -> Rig {
-    let (mut rig, mut op) = (Rig::new(), create());
+    let mut rig = Rig::new();
+    let mut op = create();
     op.nics.push(NicRequest { ip: "192.0.2.7".parse().ok(), ..NicRequest::default() });
-    (op.tags, op.beparams.vcpus) = (vec!["a".into(), "none".into()], Some(2));
+    op.tags = vec!["a".into(), "none".into()];
+    op.beparams.vcpus = Some(2);
     rig.run(op);
     Rig { seed: 8, ..rig }
 }

@@ -21,7 +21,8 @@ pub(crate) fn answer(call: &NodeCall) -> Option<CallAnswer> {
 }
 
 pub(crate) fn add() -> OpCode {
-    let (source, checksum) = ("https://example.org/debian.qcow2", "a".repeat(64));
+    let source = "https://example.org/debian.qcow2";
+    let checksum = "a".repeat(64);
     let fields = json!({
         "image_name": "debian", "source": source, "checksum": checksum, "node_name": "node3",
     });

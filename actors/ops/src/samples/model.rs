@@ -110,13 +110,17 @@ pub(super) fn of_queries() -> Vec<Sample> {
 pub(super) fn all() -> Vec<Sample> {
     let sample = |name: &'static str, fields, rig| Sample { name, op: op(name, fields), rig };
     let named = |name, op, rig| Sample { name, op, rig };
-    let (network, rack) = (|| with_network(Rig::new()), || with_rack(with_movable()));
-    let (mut unconnected, mut empty, mut stopped) = (Rig::new(), Rig::new(), Rig::new());
+    let network = || with_network(Rig::new());
+    let rack = || with_rack(with_movable());
+    let mut unconnected = Rig::new();
+    let mut empty = Rig::new();
+    let mut stopped = Rig::new();
     unconnected.run(add_network());
     empty.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
     stopped.run(diskless());
     let pool = json!({ "network": "net1", "ip": "pool" });
-    let (net1, web1) = (json!({ "network_name": "net1" }), json!({ "instance_name": "web1" }));
+    let net1 = json!({ "network_name": "net1" });
+    let web1 = json!({ "instance_name": "web1" });
     let disks = json!({ "disks": [["add", 0, { "size": 64 }], ["remove", 1, {}]] });
     let detached = with_detached();
     let by_id = json!({ "uuid": detached.state.detached.keys().next() });

@@ -114,7 +114,8 @@ pub(crate) fn add_job(
 ) {
     let Some(target) = nodes.first() else { return };
     let name = |node: NodeUuid| state.nodes.get(&node).map(|node| &node.name);
-    let (mut primary, mut secondary) = (name(instance.primary), instance.secondary.and_then(name));
+    let mut primary = name(instance.primary);
+    let mut secondary = instance.secondary.and_then(name);
     let mut is_offline = state.nodes.get(&instance.primary).is_none_or(|node| node.offline);
     let mut ops = Vec::new();
     let mut add = |(op, how): (OpCode, &str), node: &NodeName| {
@@ -132,7 +133,9 @@ pub(crate) fn add_job(
             add(copy(next), next);
         }
         add(way_to(instance, next, restarts || is_offline), next);
-        (secondary, primary, is_offline) = (secondary.and(primary), Some(next), false);
+        secondary = secondary.and(primary);
+        primary = Some(next);
+        is_offline = false;
     }
     if let Some(wanted) = nodes.get(1).filter(|wanted| secondary.is_some_and(|it| it != *wanted)) {
         add(copy(wanted), wanted);
@@ -151,7 +154,8 @@ fn refuse<'a, Reason: std::fmt::Display>(
 }
 
 fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
-    let (name, target_node) = (instance.name.clone(), Some(target.clone()));
+    let name = instance.name.clone();
+    let target_node = Some(target.clone());
     let is_up = instance.admin_state == AdminState::Up;
     if is_up && !restarts {
         let migrate = InstanceMigrate { target_node, ..InstanceMigrate::new(name) };

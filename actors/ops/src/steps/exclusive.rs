@@ -16,7 +16,8 @@ pub(crate) fn check<'a>(
 ) -> Result<(), Fault> {
     let disks: Vec<_> = disks.into_iter().filter(|disk| disk.template().is_on_lvm()).collect();
     for node in nodes.into_iter().filter_map(|node| state.nodes.get(&node)) {
-        let (name, is_exclusive) = (&node.name, state.has_exclusive_storage(node));
+        let name = &node.name;
+        let is_exclusive = state.has_exclusive_storage(node);
         for disk in &disks {
             let problem =
                 match (is_exclusive, disk.template().features().spindles, disk.location.spindles())

@@ -21,7 +21,9 @@ pub(crate) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Faul
 }
 
 fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
-    let (name, disk_name, content) = (&instance.name, kind.name(), kind.content());
+    let name = &instance.name;
+    let disk_name = kind.name();
+    let content = kind.content();
     let Some(disk) = instance.disks.iter().find(|disk| disk.firmware() == Some(kind)) else {
         if !uses(hvparams, kind) {
             return Ok(());
@@ -88,7 +90,8 @@ pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };
     let hvparams = super::parameters::hvparams(op, &own, cluster);
     for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
-        let (size, name) = (FIRMWARE_DISK_SIZE, Some(kind.name().to_owned()));
+        let size = FIRMWARE_DISK_SIZE;
+        let name = Some(kind.name().to_owned());
         if op.disks.iter().any(|disk| disk.name == name) {
             continue;
         }
@@ -115,7 +118,8 @@ mod tests {
     fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
         let mut rig = Rig::new();
         rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
-        let (kvm, fake) = (HypervisorKind::Kvm, HypervisorKind::Fake);
+        let kvm = HypervisorKind::Kvm;
+        let fake = HypervisorKind::Fake;
         for (kind, tpm, expected) in [(kvm, false, 3), (kvm, true, 4), (fake, true, 2)] {
             rig.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);
             let mut op = InstanceCreate { hypervisor: Some(kind), ..create() }.into();

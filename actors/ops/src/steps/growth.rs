@@ -97,7 +97,9 @@ pub(crate) fn check_finished(instance: &Instance) -> Result<(), Fault> {
     let Some(disk) = instance.disks.iter().find(|disk| disk.growth.is_some()) else {
         return Ok(());
     };
-    let (name, index, size) = (&instance.name, disk.index, disk.size.0);
+    let name = &instance.name;
+    let index = disk.index;
+    let size = disk.size.0;
     Err(wrong_state(format!(
         "disk {index} of instance {name} did not finish growing; first run `gnt-instance grow-disk \
          --absolute {name} {index} {size}m`"

@@ -322,7 +322,8 @@ fn migration_target_answers(
     if facts.answer(target.uuid, &guest_question(instance)).is_some() {
         return Ok(());
     }
-    let (name, node) = (&instance.name, &target.name);
+    let name = &instance.name;
+    let node = &target.name;
     let text = format!(
         "instance {name} may be running on node {node}, which does not answer: a migration to \
          that node did not finish. When the node is back, run `gnt-instance migrate --cleanup \
@@ -486,7 +487,8 @@ pub(crate) fn stop_with_disks_step(instance: &Instance, timeout: Millis) -> Step
 }
 
 fn stop(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
-    let (epoch, hypervisor) = (None, instance.hypervisor());
+    let epoch = None;
+    let hypervisor = instance.hypervisor();
     let stop = InstanceStop { instance: instance.uuid, hypervisor, timeout, epoch, disks };
     Step::new(format!("stop instance {}", instance.name), Act::call(instance.primary, stop))
 }

@@ -103,7 +103,8 @@ fn fetch(
     instance: &Instance,
     node: &Node,
 ) -> Result<Vec<Step>, Fault> {
-    let (name, is_there) = (&image.name, image.nodes.contains(&node.uuid));
+    let name = &image.name;
+    let is_there = image.nodes.contains(&node.uuid);
     let others =
         image.nodes.iter().filter(|it| **it != node.uuid).filter_map(|it| state.nodes.get(it));
     let (offline, mut online): (Vec<_>, Vec<_>) = others.partition(|it| it.offline);

@@ -59,7 +59,8 @@ pub(crate) fn metadata(
     if !instance.nics.iter().any(|nic| nic.is_for_communication()) {
         return Ok(None);
     }
-    let (os, private) = (instance.os.clone(), private(state, instance));
+    let os = instance.os.clone();
+    let private = private(state, instance);
     let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
     Ok(Some(Box::new(Metadata { os, public, private })))
 }

@@ -13,7 +13,8 @@ pub(crate) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Resul
     if found.is_empty() {
         return Ok(());
     }
-    let (group, found) = (group_name(defaults), found.join(", "));
+    let group = group_name(defaults);
+    let found = found.join(", ");
     let text = format!("Instance allocation to group {group} violates policy: {found}");
     Err(Fault::new(FaultCode::PolicyViolation, text))
 }
@@ -167,7 +168,8 @@ mod tests {
         let policy = InstancePolicy::new(vec![instance.disk_template]);
         let mut found_with = |spindles| {
             for disk in &mut instance.disks {
-                let (group, name) = ("vg".into(), "lv".into());
+                let group = "vg".into();
+                let name = "lv".into();
                 disk.location = DiskLocation::Plain { group, name, stripes: 1, spindles };
             }
             violations(&policy, cluster, &instance).join(", ")

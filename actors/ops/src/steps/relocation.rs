@@ -143,7 +143,8 @@ pub(crate) fn hook(hook: &'static str, op: &impl Moves, state: &ClusterState) ->
 
 /// What its scripts are told: from where to where, before and after in the same words.
 pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
-    let (env, before) = (states.instance(op.name()), states.before);
+    let env = states.instance(op.name());
+    let before = states.before;
     let Some(instance) = before.instance_by_name(op.name()) else { return env };
     let target = find(op, before).map(|(_, node)| node.name.to_string());
     let source = before.name_of_node(instance.primary);
@@ -278,8 +279,10 @@ pub(crate) fn check(
     };
     let leftovers = guest::stop_leftovers(state, facts, instance);
     let growths = Unfinished::of(state, instance, target.uuid);
-    let (source, target) = (source.as_ref().clone(), target.clone());
-    let (instance, chosen) = (instance.clone(), false);
+    let source = source.as_ref().clone();
+    let target = target.clone();
+    let instance = instance.clone();
+    let chosen = false;
     Ok(Failover {
         instance,
         source,
@@ -336,7 +339,8 @@ fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<b
         if source.offline {
             return Ok(false);
         }
-        let (name, node) = (&instance.name, &source.name);
+        let name = &instance.name;
+        let node = &source.name;
         let text = format!(
             "Could not shutdown instance {name} on node {node}, which does not answer ({reason}) \
              and may still run it; if its machine is dead, make sure that it stays off, run \

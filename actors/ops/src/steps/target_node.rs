@@ -58,7 +58,8 @@ pub(crate) fn choice<'a, M: Moves>(
     facts: &'a Facts,
 ) -> Result<Choice<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let (mut fit, mut refusals) = (Vec::new(), Vec::new());
+    let mut fit = Vec::new();
+    let mut refusals = Vec::new();
     for node in targets(state, instance).iter().filter_map(|node| state.nodes.get(node)) {
         match op.to(node.name.clone()).check(state, facts) {
             Ok(_) => fit.push(node.name.to_string()),

@@ -125,7 +125,8 @@ mod tests {
             parameters: Vec::new(),
             has_snapshots: false,
         };
-        let (good, hidden) = (vec![report(None)], vec![report(Some("broken")), report(None)]);
+        let good = vec![report(None)];
+        let hidden = vec![report(Some("broken")), report(None)];
         let works = |other| {
             let answers =
                 [(&*state.nodes[&node_id(1)], &good), (&*state.nodes[&node_id(2)], other)];

@@ -80,6 +80,7 @@ fn tags_of(object: Tagged, state: &ClusterState) -> &[String] {
 }
 
 fn change(name: String, object: Tagged, add: &[String], remove: &[String]) -> Vec<Step> {
-    let (add, remove) = (add.to_vec(), remove.to_vec());
+    let add = add.to_vec();
+    let remove = remove.to_vec();
     vec![Step::new(name, Act::change(ConfigDelta::Tags { object, add, remove }))]
 }

@@ -33,7 +33,8 @@ fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<Instanc
             "nics": op.nics, "os_type": op.os, "tags": op.tags, "group_name": op.group_name,
         });
         let mut new: InstanceCreate = serde_json::from_value(fields).map_err(wrong_input)?;
-        (new.beparams.maxmem, new.beparams.vcpus) = (op.memory, op.vcpus);
+        new.beparams.maxmem = op.memory;
+        new.beparams.vcpus = op.vcpus;
         new.beparams.spindle_use = op.spindle_use;
         Ok(new)
     };

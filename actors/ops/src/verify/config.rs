@@ -30,7 +30,8 @@ pub(super) fn expiry(code: Code, what: &str, left_s: u64, fix: String) -> Option
 
 /// The part of a verdict that belongs to no group.
 pub fn config(state: &ClusterState, work: &Work, now: Timestamp) -> Result<VerdictPart, Fault> {
-    let (cluster, mut found) = (guest::cluster(state)?, Findings::default());
+    let cluster = guest::cluster(state)?;
+    let mut found = Findings::default();
     let pool = state.pool_without(&BTreeSet::new());
     if pool.now < pool.wanted {
         let text = format!("not enough master candidates: {} of {}", pool.now, pool.wanted);

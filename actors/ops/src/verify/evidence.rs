@@ -74,7 +74,8 @@ pub fn checkups(
     depth: Depth,
     wanted: &dyn Fn(NodeUuid) -> bool,
 ) -> BTreeMap<NodeUuid, Checkup> {
-    let (mut all, mut bridges) = (BTreeMap::new(), BTreeMap::<GroupUuid, BTreeSet<String>>::new());
+    let mut all = BTreeMap::new();
+    let mut bridges = BTreeMap::<GroupUuid, BTreeSet<String>>::new();
     let Some(cluster) = &state.cluster else { return all };
     let programs = state.nodes.values().filter_map(|node| state.oob_program(node));
     let mut oob_programs: Vec<String> = programs.map(str::to_owned).collect();
@@ -100,7 +101,9 @@ pub fn checkups(
     for detached in state.detached.values() {
         let Disk { uuid, instance, index, size, mode, ref location, .. } = detached.disk;
         for node in &detached.nodes {
-            let (location, replica, firmware) = (location.clone(), None, None);
+            let location = location.clone();
+            let replica = None;
+            let firmware = None;
             let disk = Volume { uuid, instance, index, size, mode, replica, firmware, location };
             all.get_mut(node).into_iter().for_each(|it| it.disks.push(disk.clone()));
         }
@@ -257,15 +260,18 @@ impl Evidence {
     }
 
     pub fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
-        let (work, mut picture) = (Work::default().and(state), Picture::default());
-        let (now, mut examined) = (checkups(state, depth, &|_| true), BTreeMap::new());
+        let work = Work::default().and(state);
+        let mut picture = Picture::default();
+        let now = checkups(state, depth, &|_| true);
+        let mut examined = BTreeMap::new();
         for (node, query, fact) in &facts.answers {
             let FactQuery::Checkup(checkup) = query else { continue };
             let is_calm = !work.nodes.contains(node) && now.get(node) == Some(checkup);
             let mut answer = Examined::new(checkup, fact.clone(), facts.now, is_calm);
             match (facts.get(*node, &FactQuery::Node), facts.get(*node, &FactQuery::Guests)) {
                 (Some(Fact::Node(info)), Some(Fact::Guests(guests))) => {
-                    let (info, guests) = (info.clone(), guests.clone());
+                    let info = info.clone();
+                    let guests = guests.clone();
                     let events = vec![ReportEvent::Full { info, guests, unreadable: Vec::new() }];
                     let boot = gantry_wire::BootId(Default::default());
                     picture.report(Report { node: *node, boot, first: 0, events });

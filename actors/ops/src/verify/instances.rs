@@ -117,7 +117,8 @@ fn troubles(instance: &Instance, condition: &Condition<'_>, found: &mut Findings
 }
 
 fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, found: &mut Findings) {
-    let (name, node_name) = (instance.name.as_str(), &node.name);
+    let name = instance.name.as_str();
+    let node_name = &node.name;
     let replace = || format!("run `gnt-instance replace-disks -I hail {name}`");
     let is_primary = node.uuid == instance.primary;
     let is_online = |node| scope.state.nodes.get(&node).is_some_and(|node| !node.offline);
@@ -168,7 +169,8 @@ fn of_defect(
     node: &Node,
     defect: &DiskDefect,
 ) -> Option<Problem> {
-    let (name, index) = (&instance.name, disk.index);
+    let name = &instance.name;
+    let index = disk.index;
     let subject = || format!("disk/{index} ({}) on node {}", disk.location, node.name);
     let side = if node.uuid == instance.primary { "primary" } else { "secondary" };
     let replace = || format!("run `gnt-instance replace-disks --on-{side} {name}`");

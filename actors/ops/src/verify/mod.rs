@@ -157,7 +157,8 @@ pub fn shorten(part: &mut VerdictPart) {
         *count <= OF_CODE_MAX
     });
     for ((code, _), count) in counts.into_iter().filter(|(_, count)| *count > OF_CODE_MAX) {
-        let (n_more, code) = (count - OF_CODE_MAX, code.as_str());
+        let n_more = count - OF_CODE_MAX;
+        let code = code.as_str();
         part.notes.push(format!("{n_more} more finding(s) of {code} are not shown."));
     }
 }

@@ -36,7 +36,8 @@ pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
 }
 
 fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
-    let (evidence, name) = (scope.evidence, node.name.as_str());
+    let evidence = scope.evidence;
+    let name = node.name.as_str();
     let failure = evidence.examined.get(&node.uuid).and_then(|it| it.found.as_ref().err());
     // A node that is connected may run guests, and must not be marked offline.
     let fix = match evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
@@ -88,7 +89,8 @@ fn machine(
     (examined, examination): (&Examined, &Examination),
     found: &mut Findings,
 ) {
-    let (name, now_s) = (node.name.as_str(), examined.at.seconds());
+    let name = node.name.as_str();
+    let now_s = examined.at.seconds();
     if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
         let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
         let fix = "run `timedatectl set-ntp true` on both; it needs systemd-timesyncd or chrony";
@@ -122,7 +124,8 @@ fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &
     let missed = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
     // One that the master does not reach either has a finding of its own.
     for other in missed.filter(|other| scope.evidence.reaches(other)) {
-        let (name, address) = (&other.name, &other.address);
+        let name = &other.name;
+        let address = &other.address;
         let fix = "allow UDP between them; `nft list ruleset` shows each firewall".to_owned();
         let text = format!("it cannot connect to node {name} at {address}");
         found.error(Code::NodeNet, node.name.as_str(), text, fix);
@@ -220,7 +223,8 @@ fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
         }
     }
     for (node, examination) in hosts {
-        let (node, all) = (node.name.as_str(), &examination.definitions);
+        let node = node.name.as_str();
+        let all = &examination.definitions;
         for OsDefinition { name, path, problem, .. } in all {
             let Some(problem) = problem else { continue };
             let text = format!("OS {name} in {path} is invalid: {problem}");
@@ -237,7 +241,8 @@ fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
                 Some(own) if own.problem.is_none() && !is_alike(own, model) => "differs",
                 Some(_) => continue,
             };
-            let (path, other) = (&model.path, &other.name);
+            let path = &model.path;
+            let other = &other.name;
             let fix = format!(
                 "if the copy on {other} is the right one, run `rsync -a --mkpath {other}:{path}/ \
                  {path}/` there; `gnt-os diagnose` compares them"
@@ -302,7 +307,8 @@ pub(super) fn check_placement(
     risks: &Result<BTreeMap<String, Risk>, PrepareError>,
     found: &mut Findings,
 ) {
-    let (group, evidence) = (scope.group.name.as_str(), scope.evidence);
+    let group = scope.group.name.as_str();
+    let evidence = scope.evidence;
     let balance = || format!("`hbal -L -G {group} -X`");
     // Without the memory of a node that is about to report, all others would look indispensable.
     let is_known = !scope.nodes.iter().any(|it| !it.offline && evidence.picture.awaits(it.uuid));

@@ -179,10 +179,12 @@ fn a_node_has_the_wrong_clock_version_certificate_or_replica() {
 fn the_nodes_of_a_group_are_compared() {
     let differ = |rig: &mut Rig| {
         for (node, variant, drbd, size) in [(1, "a", "8.4.11", 100), (2, "b", "9.2.1", 103)] {
-            let (name, variants) = ("debian".into(), vec![variant.into()]);
+            let name = "debian".into();
+            let variants = vec![variant.into()];
             let definition = OsDefinition { name, variants, ..OsDefinition::default() };
             says(rig, node, |it| {
-                (it.definitions, it.drbd_version) = (vec![definition], Some(drbd.into()));
+                it.definitions = vec![definition];
+                it.drbd_version = Some(drbd.into());
                 it.device_sizes = Some((MiB(size), MiB(size)));
             });
         }
@@ -276,7 +278,8 @@ fn a_detached_disk_that_is_gone_is_reported() {
 
 #[test]
 fn the_guest_of_an_unfinished_migration_is_not_to_be_stopped() {
-    let (mut rig, op) = (with_half_a_migration(), of_group("CLUSTER_VERIFY_GROUP"));
+    let mut rig = with_half_a_migration();
+    let op = of_group("CLUSTER_VERIFY_GROUP");
     rig.nodes.places.values_mut().for_each(|it| *it = node_id(3));
     let said =
         all_steps(&op, &rig.check(&op).expect("checked")).remove(0).says.expect("it reports");

@@ -73,7 +73,8 @@ fn smallest(policy: &Policy) -> Vec<Demand> {
 fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, kinds: &[Demand]) -> Vec<i64> {
     let capacity = cluster.capacity(node);
     let n_fitting = |kind: &Demand| {
-        let (mut load, mut n) = (*load, 0);
+        let mut load = *load;
+        let mut n = 0;
         while load.add_primary(capacity, kind, (0, 0), false).is_ok() {
             n += 1;
         }

@@ -76,7 +76,8 @@ impl Wanted {
         allowed: Option<&[GroupIdx]>,
     ) -> Result<(GroupIdx, Found<f64>, Vec<String>), AllocateError> {
         let scope: Vec<NodeIdx> = cluster.nodes().collect();
-        let (mut tried, mut log) = (Tried::new(), Vec::new());
+        let mut tried = Tried::new();
+        let mut log = Vec::new();
         let all: Vec<GroupIdx> = (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
         for &group in &all {
             let nodes = cluster.nodes_of(group);

@@ -72,7 +72,8 @@ impl Targets {
     ) -> Self {
         let is_allowed = |&node: &NodeIdx| {
             let description = &cluster.description;
-            let (capacity, name) = (cluster.capacity(node), &description.node(node).name);
+            let capacity = cluster.capacity(node);
+            let name = &description.node(node).name;
             let group = &description.groups[capacity.group.at()];
             !capacity.is_offline
                 && (!allocable_only || group.alloc_policy != AllocPolicy::Unallocable)

@@ -74,7 +74,8 @@ impl<const N: usize> Search<'_, N> {
     fn as_secondary(&self, node: NodeIdx, kept: i64) -> Result<Shift<N>, FailMode> {
         let Allocator { cluster, layout, .. } = *self.allocator;
         let old: &Load = layout.load(node);
-        let (mut load, kept) = (*old, kept + self.demand.kept_memory_mib);
+        let mut load = *old;
+        let kept = kept + self.demand.kept_memory_mib;
         load.add_secondary(cluster.capacity(node), self.demand, kept, (false, false))?;
         Ok(self.outlook.shift(cluster, node, old, &load))
     }

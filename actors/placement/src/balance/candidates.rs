@@ -87,7 +87,8 @@ pub(super) struct Guest<'a, const N: usize> {
 impl<'a, const N: usize> Guest<'a, N> {
     fn new(search: &'a Search<'a>, instance: InstanceIdx) -> Self {
         let Search { cluster, layout, outlook, options, .. } = *search;
-        let (demand, old) = (cluster.demand(instance), layout.place(instance));
+        let demand = cluster.demand(instance);
+        let old = layout.place(instance);
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let force = options.ignore_soft_errors;
         let (node, capacity) = search.at(old.primary);
@@ -127,7 +128,9 @@ impl<'a, const N: usize> Guest<'a, N> {
     #[inline]
     pub(super) fn comes(&self, node: NodeIdx, force: bool) -> Option<i64> {
         let Search { cluster, layout, .. } = self.search;
-        let (capacity, load, demand) = (cluster.capacity(node), layout.load(node), self.demand);
+        let capacity = cluster.capacity(node);
+        let load = layout.load(node);
+        let demand = self.demand;
         let n_conflicts = self.n_conflicts(node);
         load.check_primary(capacity, demand, n_conflicts, force).ok()?;
         Some(load.new_faults_with(capacity, demand, n_conflicts))

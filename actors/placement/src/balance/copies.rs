@@ -36,8 +36,10 @@ pub(super) struct Copies<'a, const N: usize> {
 impl<'a, const N: usize> Copies<'a, N> {
     pub(super) fn new(guest: &'a Guest<'a, N>, secondary: NodeIdx) -> Self {
         let Search { cluster, layout, outlook, options, .. } = *guest.search;
-        let (old, demand) = (guest.old.primary, guest.demand);
-        let (here, there) = (guest.search.at(old), guest.search.at(secondary));
+        let old = guest.old.primary;
+        let demand = guest.demand;
+        let here = guest.search.at(old);
+        let there = guest.search.at(secondary);
         let is_offline = here.1.is_offline;
         let leaves_primary =
             options.instance_moves && (!options.restricted_migration || is_offline);
@@ -101,7 +103,9 @@ impl<'a, const N: usize> Copies<'a, N> {
     pub(super) fn offer(&self, node: NodeIdx, offers: &mut impl Offers) {
         let Self { guest, secondary, .. } = *self;
         let Search { layout, outlook, .. } = *guest.search;
-        let (old, load, at) = (guest.old.primary, layout.load(node), guest.search.at(node));
+        let old = guest.old.primary;
+        let load = layout.load(node);
+        let at = guest.search.at(node);
         let comes = guest.footprint.copy(outlook, at, true);
         let keeper = |force| Keeper::new(guest, at.1, load, force);
         let usual = keeper(guest.force_secondary);

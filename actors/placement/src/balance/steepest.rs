@@ -85,7 +85,8 @@ impl<'a> Steepest<'a> {
         if !is_worth {
             return None;
         }
-        let (instance, from) = (change.instance, self.layout.place(change.instance));
+        let instance = change.instance;
+        let from = self.layout.place(change.instance);
         self.balance.follow(self.cluster, &self.layout, &change);
         self.layout.make(self.cluster, &change);
         self.score = score;
@@ -105,7 +106,8 @@ impl<'a> Steepest<'a> {
             };
             let score = self.balance.score_after(self.cluster, &self.layout, &change);
             if score < lowest {
-                (lowest, best) = (score, Some((how, change, score)));
+                lowest = score;
+                best = Some((how, change, score));
             }
         }
         best

@@ -12,7 +12,8 @@ impl Layout {
         instance: InstanceIdx,
         place: Place,
     ) -> Change {
-        let (old, demand) = (self.place(instance), cluster.demand(instance));
+        let old = self.place(instance);
+        let demand = cluster.demand(instance);
         let mut loads = [(old.primary, self.without_primary(cluster, instance)); 4];
         let mut n_loads = 1;
         if let Some(node) = old.secondary {
@@ -27,7 +28,8 @@ impl Layout {
                 n_loads - 1
             }
         };
-        let (primary, secondary) = (at(place.primary), place.secondary.map(&mut at));
+        let primary = at(place.primary);
+        let secondary = place.secondary.map(&mut at);
         let n_own = u32::from(place.primary == old.primary);
         let residents = &self.residents[place.primary.at()];
         let against = (residents.n_conflicts(demand, n_own), cluster.misplacement(demand, place));
@@ -67,7 +69,8 @@ impl Layout {
         instance: InstanceIdx,
         node: NodeIdx,
     ) -> Option<Change> {
-        let (old, demand) = (self.place(instance), cluster.demand(instance));
+        let old = self.place(instance);
+        let demand = cluster.demand(instance);
         let secondary = old.secondary.filter(|_| node != old.primary)?;
         let mut load = *self.load(node);
         let kept = self.residents[node.at()].peers.of(old.primary) + demand.kept_memory_mib;
@@ -82,7 +85,8 @@ impl Layout {
     /// Lets an instance change the roles of its nodes, and tells how its new primary node is put
     /// back; nothing if it does not fit.
     pub(crate) fn swap(&mut self, cluster: &Cluster, instance: InstanceIdx) -> Option<Change> {
-        let (old, demand) = (self.place(instance), cluster.demand(instance));
+        let old = self.place(instance);
+        let demand = cluster.demand(instance);
         let secondary = old.secondary?;
         let place = Place { primary: secondary, secondary: Some(old.primary) };
         let mut runs = self.without_secondary(cluster, instance, secondary);

@@ -108,7 +108,8 @@ impl Layout {
             layout.settle(cluster, idx);
         }
         for node in cluster.nodes() {
-            let (load, capacity) = (&mut layout.loads[node.at()], cluster.capacity(node));
+            let load = &mut layout.loads[node.at()];
+            let capacity = cluster.capacity(node);
             if let Some(measured) = &cluster.cpu_loads {
                 load.utilisation[0] = measured[node.at()];
             }
@@ -123,7 +124,8 @@ impl Layout {
 
     /// Counts an instance that is there already: what is free was reported with it.
     fn settle(&mut self, cluster: &Cluster, instance: InstanceIdx) {
-        let (demand, place) = (cluster.demand(instance), self.places[instance.at()]);
+        let demand = cluster.demand(instance);
+        let place = self.places[instance.at()];
         let node = place.primary;
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 0);
         let misplacement = cluster.misplacement(demand, place);

@@ -63,7 +63,8 @@ struct Mover<'a> {
 impl Layout {
     /// The primary node of an instance without it.
     pub(super) fn without_primary(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
-        let (demand, place) = (cluster.demand(instance), self.place(instance));
+        let demand = cluster.demand(instance);
+        let place = self.place(instance);
         let node = place.primary;
         let mut load = *self.load(node);
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 1);
@@ -79,7 +80,8 @@ impl Layout {
         instance: InstanceIdx,
         node: NodeIdx,
     ) -> Load {
-        let (demand, primary) = (cluster.demand(instance), self.place(instance).primary);
+        let demand = cluster.demand(instance);
+        let primary = self.place(instance).primary;
         let peers = &self.residents[node.at()].peers;
         let kept = peers.of(primary) - demand.kept_memory_mib;
         let mut load = *self.load(node);
@@ -99,7 +101,8 @@ impl Layout {
         wanted: Move,
         force: bool,
     ) -> Result<Change, FailMode> {
-        let (demand, old) = (cluster.demand(instance), self.place(instance));
+        let demand = cluster.demand(instance);
+        let old = self.place(instance);
         let mover = Mover { cluster, layout: self, instance, demand, old, force };
         if let Move::FailoverToAny(node) = wanted {
             return mover.failover_to_any(node);
@@ -173,7 +176,8 @@ impl Mover<'_> {
 
     fn failover(&self, secondary: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
-        let (left, is_offline) = (self.left_secondary(secondary), self.is_offline(old));
+        let left = self.left_secondary(secondary);
+        let is_offline = self.is_offline(old);
         let force = is_offline || self.force;
         self.check_migration(old, secondary)?;
         let primary = self.as_primary((secondary, left), Some(old), force)?;

@@ -121,7 +121,8 @@ impl Cluster {
                 let disk = whole(node.total_disk_mib) - node.free_disk_mib - used;
                 let is_wrong = memory > MEMORY_MIB || disk > DISK_MIB;
                 is_wrong.then(|| {
-                    let (name, disk_gib) = (&node.name, disk.div_euclid(1024));
+                    let name = &node.name;
+                    let disk_gib = disk.div_euclid(1024);
                     format!("node {name} is missing {memory} MB ram and {disk_gib} GB disk")
                 })
             })
@@ -146,7 +147,8 @@ fn choose_movable(
         }
         found
     };
-    let (selected, excluded) = (find(&preparation.selected), find(&preparation.excluded));
+    let selected = find(&preparation.selected);
+    let excluded = find(&preparation.excluded);
     if !unknown.is_empty() {
         return Err(PrepareError::Instances(unknown));
     }

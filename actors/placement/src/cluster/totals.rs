@@ -56,7 +56,8 @@ impl Totals {
         let mut totals =
             Self { score: Balance::new(cluster, layout, nodes).score(), ..Self::default() };
         for &node in nodes {
-            let (capacity, load) = (cluster.capacity(node), layout.load(node));
+            let capacity = cluster.capacity(node);
+            let load = layout.load(node);
             let memory = load.available_memory_mib(capacity);
             let disk = (load.real.free_disk_mib - capacity.disk_reserve_mib).max(0);
             let own = cluster.description.node(node).own_memory_mib;
@@ -134,7 +135,8 @@ impl Used {
             disk_mib: totals.used_disk_mib,
             n_spindles: totals.n_used_spindles,
         };
-        let (before, after) = (used(start), used(end));
+        let before = used(start);
+        let after = used(end);
         let all = Self {
             n_vcpus: end.n_vcpus_policy,
             n_cpus: end.n_cpus,
@@ -142,7 +144,8 @@ impl Used {
             disk_mib: whole(end.disk_mib),
             n_spindles: whole(end.n_spindles),
         };
-        let (more, rest) = (after.minus(&before), all.minus(&after));
+        let more = after.minus(&before);
+        let rest = all.minus(&after);
         [before, more, rest]
     }
 

@@ -66,7 +66,8 @@ impl Cluster {
     /// Whether a node has more on it than its policy allows.
     #[must_use]
     pub fn violates(&self, layout: &Layout, node: NodeIdx) -> bool {
-        let (capacity, load) = (self.capacity(node), layout.load(node));
+        let capacity = self.capacity(node);
+        let load = layout.load(node);
         load.real.spindle_use > capacity.spindle_use_max || load.real.n_vcpus > capacity.n_vcpus_max
     }
 
@@ -91,7 +92,8 @@ impl Cluster {
             node.n_free_spindles = load.real.n_free_spindles;
         }
         for (instance, place) in description.instances.iter_mut().zip(&layout.places) {
-            (instance.primary, instance.secondary) = (place.primary, place.secondary);
+            instance.primary = place.primary;
+            instance.secondary = place.secondary;
         }
         let Some(wanted) = wanted else { return description };
         let mut is_kept = vec![false; description.nodes.len()];

@@ -49,7 +49,8 @@ impl Description {
     /// it has promised to instances that should run and do not. Disks may be files, and then the
     /// file system has other files, too: instances cannot have that room.
     pub fn explain_amounts(&mut self) {
-        let (mut memory_mib, mut disk_mib) = (vec![0; self.nodes.len()], vec![0; self.nodes.len()]);
+        let mut memory_mib = vec![0; self.nodes.len()];
+        let mut disk_mib = vec![0; self.nodes.len()];
         for instance in &self.instances {
             if instance.uses_memory() {
                 memory_mib[instance.primary.at()] += instance.memory_mib;

@@ -126,7 +126,8 @@ impl<'a> Filler<'a> {
         instance.name = format!("new-{}", filled.placed.len());
         let idx = self.cluster.add_instance(instance);
         let options = AllocateOptions { capacity_checks, ..self.options.clone() };
-        let (cluster, layout) = (&*self.cluster, &filled.layout);
+        let cluster = &*self.cluster;
+        let layout = &filled.layout;
         let allocator = Allocator { cluster, layout, options: &options, scope: &self.scope };
         allocator.attempt(idx, self.targets)
     }
@@ -178,7 +179,8 @@ impl<'a> Filler<'a> {
             loop {
                 let n = n_max.map_or(step, |n| n.min(step));
                 let next = self.fill_singly(filled.clone(), instance, Some(n), false);
-                let (cluster, scope) = (&*self.cluster, self.scope.as_slice());
+                let cluster = &*self.cluster;
+                let scope = self.scope.as_slice();
                 if !is_redundant(cluster, &next.layout, scope, self.options) {
                     self.know(&filled);
                     break;

@@ -53,7 +53,8 @@ pub fn fill_in_tiers(
     instance: &Instance,
     n_max: Option<usize>,
 ) -> Filled {
-    let (mut best, mut wanted) = (filled, Some(instance.clone()));
+    let mut best = filled;
+    let mut wanted = Some(instance.clone());
     while let Some(instance) = wanted {
         let n_left = n_max.map(|n_max| n_max.saturating_sub(best.placed.len()));
         best = filler.fill(best, &instance, n_left);
@@ -74,10 +75,12 @@ fn most_lacking(failures: &FailCounts) -> impl Iterator<Item = FailMode> + use<>
 
 impl<'a, 'b> Sizes<'a, 'b> {
     fn new(filler: &'a mut Filler<'b>, filled: &'a Filled) -> Self {
-        let (cluster, options) = (&*filler.cluster, filler.options);
+        let cluster = &*filler.cluster;
+        let options = filler.options;
         let is_redundant = !options.capacity_checks
             || is_redundant(cluster, &filled.layout, &filler.scope, options);
-        let (known, dead_ends) = (BTreeMap::new(), BTreeSet::new());
+        let known = BTreeMap::new();
+        let dead_ends = BTreeSet::new();
         Self { filler, filled, is_redundant, known, dead_ends, is_close: false }
     }
 
@@ -99,7 +102,8 @@ impl<'a, 'b> Sizes<'a, 'b> {
             }
             let is_same = |failures: &_| most_lacking(failures).next() == Some(lacking);
             let n_smaller = self.n_in_vain(&largest, lacking, is_same);
-            (last, failures) = (largest.clone(), reasons);
+            last = largest.clone();
+            failures = reasons;
             if let Some(smallest) = shrink(&largest, lacking, n_smaller).filter(|_| n_smaller > 0) {
                 (_, failures) = self.try_size(&smallest, false);
                 last = smallest;
@@ -166,7 +170,8 @@ impl<'a, 'b> Sizes<'a, 'b> {
         if !is_in_vain(0) {
             return 0;
         }
-        let (mut n_steps, mut more) = (0, 1);
+        let mut n_steps = 0;
+        let mut more = 1;
         while is_in_vain(n_steps + more) {
             n_steps += more;
             more *= 2;

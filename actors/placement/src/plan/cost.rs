@@ -54,7 +54,8 @@ pub(super) fn move_between(from: Place, to: Place) -> Option<Move> {
     let (Some(old), Some(new)) = (from.secondary, to.secondary) else {
         return (from.primary != to.primary).then_some(Move::FailoverToAny(to.primary));
     };
-    let (left, taken) = (from.primary, to.primary);
+    let left = from.primary;
+    let taken = to.primary;
     match () {
         () if from == to => None,
         () if taken == old && new == left => Some(Move::Failover),

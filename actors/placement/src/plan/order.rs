@@ -41,7 +41,8 @@ impl Peeler<'_> {
     /// What it would be like without the move of an instance, and what the move gains for its cost.
     fn without(&self, instance: InstanceIdx) -> (Worth, Change) {
         let State { cluster, layout, running, .. } = &self.state;
-        let (home, place) = (self.start.place(instance), layout.place(instance));
+        let home = self.start.place(instance);
+        let place = layout.place(instance);
         let back = layout.displaced(cluster, instance, home);
         let outlook = running.outlook();
         let gain = outlook.score_after(cluster, layout, &back) - outlook.present();
@@ -51,7 +52,8 @@ impl Peeler<'_> {
 
     /// Takes a move back if it could be the last one.
     fn peel(&mut self, instance: InstanceIdx, back: &Change) -> bool {
-        let (cluster, place) = (self.state.cluster, self.state.layout.place(instance));
+        let cluster = self.state.cluster;
+        let place = self.state.layout.place(instance);
         self.state.make(back);
         let layout = &self.state.layout;
         let home = layout.place(instance);
@@ -69,7 +71,8 @@ impl Peeler<'_> {
 
     /// The moves, the last one first; nothing if some could be none of the last.
     fn run(&mut self, moved: Vec<InstanceIdx>) -> Option<Vec<InstanceIdx>> {
-        let (mut peeled, mut rest) = (Vec::with_capacity(moved.len()), moved);
+        let mut peeled = Vec::with_capacity(moved.len());
+        let mut rest = moved;
         for _ in 0..ROUNDS_MAX {
             let n_before = peeled.len();
             let mut heap: BinaryHeap<Reverse<(Worth, InstanceIdx)>> = rest

@@ -85,7 +85,8 @@ impl<'a> Rounds<'a> {
         let last = if self.steepest.is_some() { 0.25 } else { 1.0 };
         let stages = STAGES.into_iter().chain([last]);
         let cost_weights: Vec<f64> = stages.map(|times| times * self.cost_weight).collect();
-        let (mut n_visits, mut seed) = (0, self.options.seed);
+        let mut n_visits = 0;
+        let mut seed = self.options.seed;
         let last_hope = fraction(self.n_visits_max as i64) * PATIENCE;
         while n_visits < self.n_visits_max && !watcher.should_stop() {
             for searcher in &mut self.searchers {
@@ -113,7 +114,8 @@ impl<'a> Rounds<'a> {
 
     /// Lets each searcher make a plan.
     fn rebuild(&mut self, cost_weights: &[f64], watcher: &dyn Watcher) {
-        let (start, steps) = (self.start, self.best.steps.as_slice());
+        let start = self.start;
+        let steps = self.best.steps.as_slice();
         let goal = (cost_weights, self.target);
         match self.searchers.as_mut_slice() {
             [searcher] => searcher.rebuild(start, steps, goal, watcher),

@@ -61,7 +61,8 @@ fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
 fn sets(jobs: &[Job], wait: bool) -> (Vec<Vec<usize>>, f64) {
     let mut n_before: Vec<usize> = jobs.iter().map(|job| job.n_before).collect();
     let mut ready: Vec<usize> = (0..jobs.len()).filter(|&at| n_before[at] == 0).collect();
-    let (mut sets, mut total) = (Vec::new(), 0.0);
+    let mut sets = Vec::new();
+    let mut total = 0.0;
     while !ready.is_empty() {
         let urgent =
             ready.iter().max_by(|&&a, &&b| jobs[a].chain_mib.total_cmp(&jobs[b].chain_mib));

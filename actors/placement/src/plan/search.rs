@@ -35,7 +35,8 @@ impl Offers for Best<'_> {
         }
         let value = score + self.cost_weight * Cost::of(self.demand, candidate.1).weight_gib();
         if value < self.value {
-            (self.value, self.how) = (value, Some(candidate));
+            self.value = value;
+            self.how = Some(candidate);
         }
     }
 }

@@ -69,8 +69,10 @@ impl Look<'_> {
             let at = (node, self.cluster.capacity(node));
             footprint.estimate::<N>(self.outlook, at, kept_mib, comes)
         };
-        let (comes, leaves) = (|node| estimate(node, true), |node| estimate(node, false));
-        let (mut copies, mut both) = (Lowest::new(), Lowest::new());
+        let comes = |node| estimate(node, true);
+        let leaves = |node| estimate(node, false);
+        let mut copies = Lowest::new();
+        let mut both = Lowest::new();
         for &node in targets {
             if node != place.primary && place.secondary != Some(node) {
                 let Estimate { copy, guest } = comes(node);
@@ -78,11 +80,13 @@ impl Look<'_> {
                 both.offer(copy + guest, node);
             }
         }
-        let (copy, both_there) = (copies.0[0].0, both.0[0].0);
+        let copy = copies.0[0].0;
+        let both_there = both.0[0].0;
         let left = leaves(place.primary);
         let is_worth = match place.secondary {
             Some(secondary) => {
-                let (gone, promoted) = (leaves(secondary), comes(secondary));
+                let gone = leaves(secondary);
+                let promoted = comes(secondary);
                 let changes_roles = left.guest + promoted.guest;
                 self.is_worth(changes_roles, Move::Failover)
                     || self.is_worth(copy + gone.copy, Move::ReplaceSecondary(secondary))

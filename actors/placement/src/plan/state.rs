@@ -38,7 +38,8 @@ impl<'a> State<'a> {
 
     /// Makes a move.
     pub(super) fn step(&mut self, how: Move, change: &Change) {
-        let (instance, from) = (change.instance, self.layout.place(change.instance));
+        let instance = change.instance;
+        let from = self.layout.place(change.instance);
         self.make(change);
         self.cost_gib += Cost::of(self.cluster.demand(instance), how).weight_gib();
         self.steps.push(Step { instance, how, from, to: change.place, score: self.score() });
@@ -49,7 +50,8 @@ impl<'a> State<'a> {
     /// conflict.
     pub(super) fn collides(&self, instance: InstanceIdx, to: Place) -> bool {
         let demand = self.cluster.demand(instance);
-        let (from, to) = (self.layout.place(instance).primary, to.primary);
+        let from = self.layout.place(instance).primary;
+        let to = to.primary;
         demand.is_forthcoming
             && from != to
             && self.layout.residents[to.at()].n_conflicts(demand, 0) > 0

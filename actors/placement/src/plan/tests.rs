@@ -62,7 +62,8 @@ fn the_balance_is_at_least_that_of_steepest_descent() {
         let mut steepest = Steepest::new(&made.cluster, made.layout.clone(), &made.nodes, &options);
         while steepest.step().is_some() {}
         let plan = plan(&made.cluster, &made.layout, &made.nodes, &quick(), &Unwatched);
-        let (ours, other) = (score(&made, &plan), steepest.score());
+        let ours = score(&made, &plan);
+        let other = steepest.score();
         assert!(ours <= other + 1e-8, "{ours} is above {other}, seed {seed}");
     }
 }
@@ -73,7 +74,8 @@ fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
         let made = made(seed);
         let options = quick();
         let plan = plan(&made.cluster, &made.layout, &made.nodes, &options, &Unwatched);
-        let (cluster, layout) = (&made.cluster, &made.layout);
+        let cluster = &made.cluster;
+        let layout = &made.layout;
         let schedule = schedule(cluster, layout, &made.nodes, &plan.steps, &options.balance, 100.0);
         for set in &schedule.sets {
             let nodes = |step: &Step| {

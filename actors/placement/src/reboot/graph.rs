@@ -53,7 +53,8 @@ pub fn reboot_graph(
     nodes: &[NodeIdx],
     guests_stop: bool,
 ) -> Option<Graph> {
-    let (&first, last) = (nodes.first()?, nodes.last()?);
+    let &first = nodes.first()?;
+    let last = nodes.last()?;
     let mut is_in = vec![false; layout.loads.len()];
     nodes.iter().for_each(|node| is_in[node.at()] = true);
     let mut neighbours = vec![Vec::new(); last.at() - first.at() + 1];

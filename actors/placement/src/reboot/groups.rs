@@ -141,7 +141,8 @@ impl<'a> Emptier<'a> {
     /// The way of `hroller`: first the instances without a second node leave all nodes of a group,
     /// then the others, then the copies.
     fn in_turn(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
-        let (cluster, before) = (self.cluster, self.layout);
+        let cluster = self.cluster;
+        let before = self.layout;
         let emptying = |leaving| Emptying { targets: &self.targets, leaving, is_careful: false };
         let mut groups = Vec::new();
         let mut add = |cleared: Cleared| {
@@ -210,7 +211,8 @@ fn moved(cluster: &Cluster, before: &Layout, after: &Layout) -> Vec<(InstanceIdx
             true => layout.place(instance),
             false => Place { secondary: None, ..layout.place(instance) },
         };
-        let (old, new) = (place(before), place(after));
+        let old = place(before);
+        let new = place(after);
         let is_swapped = old.secondary == Some(new.primary) && new.secondary == Some(old.primary);
         (new != old && !is_swapped).then_some((instance, new))
     };

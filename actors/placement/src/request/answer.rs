@@ -160,7 +160,8 @@ impl Answer {
         });
         let failed = evacuation.failed.iter().map(|(idx, why)| (instance(*idx), why.to_string()));
         let jobs = evacuation.jobs.iter().map(|(idx, moves)| opcodes(cluster, *idx, moves));
-        let (n_failed, n_moved) = (evacuation.failed.len(), evacuation.moved.len());
+        let n_failed = evacuation.failed.len();
+        let n_moved = evacuation.moved.len();
         let info =
             format!("{n_failed} instances failed to move and {n_moved} were moved successfully");
         Self::success(&info, Answered::Moved(moved.collect(), failed.collect(), jobs.collect()))

@@ -74,7 +74,8 @@ impl Desk<'_> {
         let wanted = Wanted { instance, n_nodes: new.n_nodes, group: new.group.clone() };
         let mut options = self.options.clone();
         options.restrict_to = options.restrict_to.or_else(|| new.restrict_to.clone());
-        let (cluster, layout) = (&*self.cluster, &*self.layout);
+        let cluster = &*self.cluster;
+        let layout = &*self.layout;
         let allocated = match dedicated {
             true => wanted.allocate_dedicated(cluster, layout, &options),
             false => wanted.allocate(cluster, layout, &options),
@@ -97,7 +98,8 @@ impl Desk<'_> {
     fn allocate_all(&mut self, all: &[NewInstance]) -> Result<Answer, RequestFailure> {
         let group = all.first().and_then(|new| new.group.as_deref());
         let dedicated = is_dedicated(self.cluster, group);
-        let (mut placed, mut failed) = (Vec::new(), Vec::new());
+        let mut placed = Vec::new();
+        let mut failed = Vec::new();
         for new in all {
             let name = new.instance.name.clone();
             let Allocated { change, log } = self.place(new, dedicated)?;
@@ -106,7 +108,8 @@ impl Desk<'_> {
                 None => failed.push((name, log.join(", "))),
             }
         }
-        let (n_failed, n_placed) = (failed.len(), placed.len());
+        let n_failed = failed.len();
+        let n_placed = placed.len();
         let info = format!(
             "{n_failed} instances failed to allocate and {n_placed} were allocated successfully"
         );

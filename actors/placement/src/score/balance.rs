@@ -38,7 +38,8 @@ impl Balance {
             is_plain: cluster.is_plain(),
         };
         for &node in nodes {
-            let (capacity, load) = (cluster.capacity(node), layout.load(node));
+            let capacity = cluster.capacity(node);
+            let load = layout.load(node);
             balance.counts = balance.counts.plus(Counts::of(capacity, load));
             balance.row_of[node.at()] = OFFLINE;
             if !capacity.is_offline {
@@ -86,14 +87,16 @@ impl Balance {
             return 0;
         }
         let seen = |node: &NodeIdx| self.counts(*node);
-        let (from, to) = (from.filter(seen), Some(to).filter(seen));
+        let from = from.filter(seen);
+        let to = Some(to).filter(seen);
         let capacity = |node| cluster.capacity(node);
         self.pairs.change(from.map(capacity), to.map(capacity), demand)
     }
 
     /// Sums and variances over the online nodes.
     pub(super) fn spread(&self) -> (Lanes, Lanes) {
-        let (mut sums, mut squares) = ([0.0; LANES], [0.0; LANES]);
+        let mut sums = [0.0; LANES];
+        let mut squares = [0.0; LANES];
         for row in &self.rows {
             for (sum, value) in sums.iter_mut().zip(row) {
                 *sum += value;

@@ -70,7 +70,8 @@ impl Footprint {
         let Some(old) = outlook.balance().lanes(node) else {
             return Estimate { copy: 0.0, guest: 0.0 };
         };
-        let (kept, at) = (kept_mib * capacity.units[RESERVED], (old, capacity));
+        let kept = kept_mib * capacity.units[RESERVED];
+        let at = (old, capacity);
         let (sign, reserved) = match comes {
             true => (1.0, (kept - old[RESERVED]).max(0.0)),
             false => (-1.0, -kept.min(old[RESERVED])),

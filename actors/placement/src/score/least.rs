@@ -64,7 +64,8 @@ impl Counted {
             // The next one goes where there are the fewest.
             let Some(Reverse(n)) = heap.pop() else { break };
             heap.push(Reverse(n + 1));
-            (sum, squares) = (sum + 1, squares + 2 * i128::from(n) + 1);
+            sum = sum + 1;
+            squares = squares + 2 * i128::from(n) + 1;
         }
         least
     }

@@ -212,7 +212,8 @@ pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
         false if demand.is_local => (demand.disk_mib, demand.spindle_use),
         false => (0, 0),
     };
-    (lanes[PLANNED_DISK], lanes[PLANNED_SPINDLES]) = (-fraction(disk), fraction(spindles));
+    lanes[PLANNED_DISK] = -fraction(disk);
+    lanes[PLANNED_SPINDLES] = fraction(spindles);
     lanes[PLANNED_MEMORY] = -fraction(demand.memory_mib);
     lanes[PLANNED_VCPUS] = fraction(demand.n_vcpus);
     if !demand.is_forthcoming {

@@ -141,7 +141,8 @@ impl<'a> Outlook<'a> {
         let capacity = cluster.capacity(node);
         let n_faults = self.new_faults(capacity, node, old, new);
         let Some(row) = self.balance.row(node) else { return Shift { n_faults, ..Shift::NONE } };
-        let (old, new) = (&self.balance.rows[row], measure::<N>(capacity, new));
+        let old = &self.balance.rows[row];
+        let new = measure::<N>(capacity, new);
         let part =
             |half| self.part(half, old, &std::array::from_fn(|at| new[half + at] - old[half + at]));
         Shift { copies: part(0), guests: part(GUESTS), n_faults }
@@ -223,8 +224,8 @@ impl<'a> Outlook<'a> {
 
     #[inline]
     fn deviations<const N: usize>(&self, half: usize, part: &Part<N>) -> f64 {
-        let (weights, variances) =
-            (if N > PLAIN { &WEIGHTS } else { &PLAIN_WEIGHTS }, &self.moments.variances);
+        let weights = if N > PLAIN { &WEIGHTS } else { &PLAIN_WEIGHTS };
+        let variances = &self.moments.variances;
         let terms: [f64; N] = std::array::from_fn(|at| {
             let mean = part.sums[at] * self.share;
             let variance = variances[half + at] + part.squares[at] * self.share - mean * mean;

@@ -29,15 +29,19 @@ impl<'a> Statistics<'a> {
         if balance.rows.is_empty() {
             return 0.0;
         }
-        let (mut sums, mut variances, mut counts) = (self.sums, self.variances, balance.counts);
+        let mut sums = self.sums;
+        let mut variances = self.variances;
+        let mut counts = balance.counts;
         for (node, load) in change.loads() {
             let capacity = cluster.capacity(node);
             counts = counts.minus(Counts::of(capacity, layout.load(node)));
             counts = counts.plus(Counts::of(capacity, &load));
             let Some(row) = balance.row(node) else { continue };
-            let (old, new) = (&balance.rows[row], lanes_of(capacity, &load));
+            let old = &balance.rows[row];
+            let new = lanes_of(capacity, &load);
             for lane in 0..LANES {
-                let (x, y) = (old[lane], new[lane]);
+                let x = old[lane];
+                let y = new[lane];
                 let difference = y - x;
                 let squares = y * y - x * x;
                 let change =

@@ -35,7 +35,8 @@ fn what_is_read_is_written_again() {
 fn columns_at_the_end_have_defaults() {
     let text = "g|u|preferred|\n\nn|1|0|1|1|1|1|N|u\n\ni|1|1|1|running|Y|n||ext|\n\n";
     let description = read(text).expect("a description");
-    let (node, instance) = (&description.nodes[0], &description.instances[0]);
+    let node = &description.nodes[0];
+    let instance = &description.instances[0];
     assert_eq!((node.n_spindles, node.n_own_cpus, node.cpu_speed), (1, 1, 1.0));
     assert_eq!((instance.spindle_use, instance.spindles()), (1, None));
     assert!(!node.exclusive_storage && !instance.is_forthcoming);

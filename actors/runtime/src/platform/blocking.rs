@@ -271,7 +271,8 @@ impl Watchdog {
             if took >= work.warn_after {
                 n_slow += 1;
                 work.warn_after *= 2;
-                let (name, who) = (work.name, work.who.as_str());
+                let name = work.name;
+                let who = work.who.as_str();
                 let took_ms = took.as_millis() as u64;
                 tracing::warn!(name, actor = who, took_ms, "blocking work is taking a long time");
             }

@@ -120,7 +120,8 @@ impl Platform {
         let workers: Vec<Lane> = workers.into_iter().map(lane).collect();
         let lanes = std::iter::once(&control_lane).chain(&workers);
         let pulses = lanes.map(|lane| lane.pulse().clone()).collect();
-        let (pools, listeners) = (Pools::real()?, Arc::new(Listeners::default()));
+        let pools = Pools::real()?;
+        let listeners = Arc::new(Listeners::default());
         let overseer =
             Overseer { pulses, blocking: pools.watchdog(), listeners: listeners.clone() };
         let watch = overseer.start()?;

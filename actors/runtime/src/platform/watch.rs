@@ -217,7 +217,8 @@ impl Listeners {
         let known = self.all().iter().any(|listener| listener.stuck(stuck));
         if !known {
             let Stuck { during, took, word, .. } = stuck;
-            let (took_ms, is_over) = (took.as_millis() as u64, word == Word::Over);
+            let took_ms = took.as_millis() as u64;
+            let is_over = word == Word::Over;
             tracing::warn!(during, took_ms, is_over, "a task is blocking a thread");
         }
     }
@@ -245,7 +246,8 @@ impl Overseer {
 
     fn run(self, gone: &mpsc::Receiver<()>) {
         let mut judge = Judge::new(self.pulses.len(), Instant::now());
-        let (mut round, mut looks) = (Round::default(), 0);
+        let mut round = Round::default();
+        let mut looks = 0;
         while gone.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
             let now = Instant::now();
             for (thread, pulse) in self.pulses.iter().enumerate() {
@@ -257,7 +259,8 @@ impl Overseer {
             looks += 1;
             if judge.is_any_stuck() {
                 // Actors on a stuck thread are waiting for it. They were not forgotten.
-                (round, looks) = (Round::default(), 0);
+                round = Round::default();
+                looks = 0;
             } else if looks >= LOOKS_PER_ROUND {
                 looks = 0;
                 self.listeners.rouse_forgotten(&mut round);
@@ -277,7 +280,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_long_turn_is_named_once_per_doubling_and_when_it_is_over() {
-        let (pulse, start) = (Pulse::default(), Instant::now());
+        let pulse = Pulse::default();
+        let start = Instant::now();
         let mut judge = Judge::new(1, start);
         pulse.begin(7, intern("watch-test"));
         assert_eq!(judge.look(0, reading(&pulse), start), None);
@@ -295,7 +299,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_short_turns_of_one_actor_are_not_stuck() {
-        let (pulse, start) = (Pulse::default(), Instant::now());
+        let pulse = Pulse::default();
+        let start = Instant::now();
         let mut judge = Judge::new(1, start);
         for n in 0..10 {
             pulse.begin(7, intern("watch-test"));
@@ -313,7 +318,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_thread_is_not_stuck() {
-        let (pulse, start) = (Pulse::default(), Instant::now());
+        let pulse = Pulse::default();
+        let start = Instant::now();
         let mut judge = Judge::new(1, start);
         for n in 0..10 {
             assert_eq!(judge.look(0, reading(&pulse), start + STUCK_AFTER * n), None);

@@ -96,7 +96,8 @@ impl Dispatcher {
                 message: envelope.message.to_string(),
             });
         }
-        let (bytes, bytes_max) = (envelope.body.len(), role.body_bytes_max(access));
+        let bytes = envelope.body.len();
+        let bytes_max = role.body_bytes_max(access);
         if bytes > bytes_max {
             return Err(NotDelivered::TooLarge { bytes, bytes_max });
         }
@@ -182,7 +183,8 @@ impl Dispatcher {
                 let path = envelope.to.clone();
                 let passed_on = self.system.linked()?.ask(node, envelope);
                 if let Some(answer) = asker.answer.take() {
-                    let (system, from) = (self.system.clone(), Some(from.clone()));
+                    let system = self.system.clone();
+                    let from = Some(from.clone());
                     let left = async move { system.has_left(node, path, from).await };
                     self.pass_on(passed_on, left, answer);
                 }
@@ -224,10 +226,12 @@ impl Dispatcher {
         envelope: Envelope,
         f: impl FnOnce(Envelope) -> Result<T, NotDelivered>,
     ) -> Result<T, NotDelivered> {
-        let (path, message) = (envelope.to.clone(), envelope.message.clone());
+        let path = envelope.to.clone();
+        let message = envelope.message.clone();
         f(envelope).inspect_err(|why| {
             self.rejected(from, path.as_str(), &message, why);
-            let (message, reason) = (message.to_string(), why.to_string());
+            let message = message.to_string();
+            let reason = why.to_string();
             self.system.reject(SystemEvent::Rejected { from: from.node, path, message, reason });
         })
     }

@@ -81,7 +81,8 @@ impl Inner {
     /// An actor occupies its thread for too long, or did until now.
     fn actor_stuck(&self, facts: &Facts, stuck: Stuck) {
         let Stuck { during, since, took, word, .. } = stuck;
-        let (path, took_ms) = (facts.path.as_str(), took.as_millis() as u64);
+        let path = facts.path.as_str();
+        let took_ms = took.as_millis() as u64;
         let is_over = word == Word::Over;
         facts.flight.note_stall(Stall { during, since, took, is_over }, word == Word::First);
         if is_over {
@@ -108,7 +109,8 @@ impl StuckListener for Inner {
 
     fn rouse(&self, actor: u64) {
         let Some(live) = self.read_directory().by_order(actor) else { return };
-        let (path, messages) = (live.facts().path.as_str(), live.depth().0);
+        let path = live.facts().path.as_str();
+        let messages = live.depth().0;
         tracing::error!(path, messages, "an actor had messages and did not run; it was woken");
         live.rouse();
     }
@@ -146,7 +148,8 @@ impl System {
             directory.add(mailbox.clone());
             mailbox
         };
-        let (system, shared) = (self.clone(), mailbox.clone());
+        let system = self.clone();
+        let shared = mailbox.clone();
         let SpawnOptions { supervision, passivate_after, .. } = options;
         let lifetime = Lifetime { supervision, passivate_after };
         let pulse = lane.pulse().clone();
@@ -180,7 +183,8 @@ impl System {
         path: impl Borrow<ActorPath>,
         deadline: impl Into<Deadline>,
     ) -> bool {
-        let (path, deadline) = (path.borrow(), deadline.into().instant());
+        let path = path.borrow();
+        let deadline = deadline.into().instant();
         let Some(live) = self.inner.read_directory().find(path) else { return true };
         live.order_stop("it was told to stop".into());
         let order = live.facts().order;
@@ -326,7 +330,8 @@ impl System {
             live.is_some_and(|live| live.order_fail(format!("{} gave up: {text}", facts.path)))
         });
         tracing::error!(path = facts.path.as_str(), text, "an actor failed too often");
-        let (path, event_text) = (facts.path.clone(), text.clone());
+        let path = facts.path.clone();
+        let event_text = text.clone();
         self.say(SystemEvent::Escalated { path, parent, text: event_text });
         self.tell_watchers(&facts.path, &ActorEvent::Escalated { text });
     }

@@ -389,7 +389,8 @@ impl Handler<WatchActor> for RuntimeActor {
             let reason = "a local watcher needs no messages".into();
             return reply.send(WatchAccepted { is_live: false, reason });
         };
-        let (system, node) = (ctx.system(), peer.node);
+        let system = ctx.system();
+        let node = peer.node;
         reply.send(match system.watch_for(&message.path, node) {
             Ok(()) => WatchAccepted { is_live: true, reason: String::new() },
             Err(refusal) => WatchAccepted { is_live: false, reason: refusal.to_string() },

@@ -48,13 +48,15 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
             std::sync::Arc::make_mut(instance).admin_state = AdminState::Down;
         }
     }
-    let (real, mut twin) = (&kept.state, Twin::of(&kept, scenario).await?);
+    let real = &kept.state;
+    let mut twin = Twin::of(&kept, scenario).await?;
     let failing = |node| real.nodes.get(&node).filter(|it| scenario.failing.contains(&it.name));
     let up = real.instance_names.values().filter_map(|id| real.instances.get(id));
     let up: Vec<&Instance> =
         up.filter(|it| it.admin_state == AdminState::Up).map(AsRef::as_ref).collect();
     let stop = |it: &&Instance| {
-        let (name, node) = (it.name.clone(), failing(it.primary)?.name.clone());
+        let name = it.name.clone();
+        let node = failing(it.primary)?.name.clone();
         Some(Stopped { name, node, new_node: None, after: None, obstacle: None })
     };
     let loses_replica =
@@ -71,7 +73,8 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     leave_alone(&mut twin, real, &mut forecast).await?;
     let has_majority = twin.has_majority().await;
     let Some(left_alone) = twin.state().filter(|_| has_majority) else {
-        (forecast.master, forecast.election) = (None, None);
+        forecast.master = None;
+        forecast.election = None;
         forecast.stopped.iter_mut().for_each(|it| it.obstacle = Some(obstacles::no_master()));
         return Ok(forecast);
     };
@@ -124,11 +127,13 @@ async fn leave_alone(
         let running =
             twin.around.guests.running().await.map_err(DaemonError::part("list guests"))?;
         for it in moved {
-            let (id, node) = (state.instance_names.get(&it.name), home(state, it));
+            let id = state.instance_names.get(&it.name);
+            let node = home(state, it);
             let world = node.as_ref().map(|node| world_name(node.as_str()));
             let mut guests = running.iter().filter(|guest| Some(&guest.instance) == id);
             if guests.any(|guest| guest.executes && Some(&guest.node) == world.as_ref()) {
-                (it.new_node, it.after) = (node, Some(since()));
+                it.new_node = node;
+                it.after = Some(since());
             }
         }
     }
@@ -175,7 +180,8 @@ async fn act_as_operator(
     }
     instances
         .sort_by_key(|(instance, _)| (instance.secondary.is_none(), Reverse(memory(instance))));
-    let (mut ops, mut tried) = (Vec::new(), Vec::new());
+    let mut ops = Vec::new();
+    let mut tried = Vec::new();
     for (instance, stopped) in instances {
         let group = real.group_of(instance.primary);
         let nearby = free.iter().filter(|(node, _)| real.group_of(**node) == group);

@@ -135,7 +135,8 @@ impl Twin {
         let others = state.groups.values().filter(|it| it.uuid != first.group);
         let mut deltas: Vec<_> = others.map(|it| ConfigDelta::GroupAdd(group(it).into())).collect();
         deltas.extend(nodes.into_iter().map(|node| ConfigDelta::NodeAdd(node.into())));
-        let (master, group) = (first.uuid, group(&state.groups[&first.group]));
+        let master = first.uuid;
+        let group = group(&state.groups[&first.group]);
         let entry = InitCluster { cluster, group, node: first, level: STATE_LEVEL };
         let platform = self.machines[0].platform(&self.around);
         self.machines[0].log_parts().bootstrap(master, &platform, entry).await?;
@@ -175,7 +176,8 @@ impl Twin {
             |it: &Arc<JobFilter>| JobFilter { watermark: own.last_job, ..JobFilter::clone(it) };
         deltas.extend(state.filters.values().map(|it| ConfigDelta::FilterSet(filter(it).into())));
         for node in state.nodes.values().filter(|node| node.is_in_maintenance()) {
-            let (object, add) = (Tagged::Node(node.uuid), vec![Node::IN_MAINTENANCE.to_owned()]);
+            let object = Tagged::Node(node.uuid);
+            let add = vec![Node::IN_MAINTENANCE.to_owned()];
             deltas.push(ConfigDelta::Tags { object, add, remove: Vec::new() });
         }
         self.change(deltas).await?;

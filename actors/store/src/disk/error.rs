@@ -107,7 +107,8 @@ impl DiskError {
         match self {
             Self::Level { source, .. } => Some(source.clone()),
             Self::UnknownEntry { index, detail } => {
-                let (what, detail) = (format!("log entry {index}"), detail.clone());
+                let what = format!("log entry {index}");
+                let detail = detail.clone();
                 Some(LevelError::Unreadable { what, known, detail })
             }
             // Checksums have been checked before: a newer program has written it.

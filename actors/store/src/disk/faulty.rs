@@ -269,7 +269,9 @@ impl World {
         if self.sync_fails {
             return Err(io::Error::other("injected: flush failed"));
         }
-        let (len, valid, dirty) = (self.log_len, self.valid_len, self.dirty.take());
+        let len = self.log_len;
+        let valid = self.valid_len;
+        let dirty = self.dirty.take();
         self.valid_len = len;
         let file = self.file(LOG)?;
         // Cut first, so that what grows again is blank.

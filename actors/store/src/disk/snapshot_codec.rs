@@ -89,7 +89,8 @@ fn split_head(bytes: &[u8], levels: Levels) -> Result<(SnapshotHead, &[u8]), Dis
     };
     let found = u32::from_be_bytes(*version);
     if found != SNAPSHOT_VERSION {
-        let (file, known) = ("the snapshot", SNAPSHOT_VERSION);
+        let file = "the snapshot";
+        let known = SNAPSHOT_VERSION;
         return Err(DiskError::UnknownVersion { file, found, known });
     }
     let Some((mut rest, sum)) = rest.split_last_chunk::<SUM_BYTES>() else {

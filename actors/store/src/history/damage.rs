@@ -91,7 +91,8 @@ pub(super) struct Pieces {
 
 impl Pieces {
     pub(super) fn of(damaged: &Summary) -> Self {
-        let (from, until) = (damaged.before.count, damaged.after.clone());
+        let from = damaged.before.count;
+        let until = damaged.after.clone();
         Self { from, until, records: Vec::new() }
     }
 

@@ -104,7 +104,8 @@ impl Fetcher {
                 n_without += usize::from(answer.lowest.is_some_and(|at| at >= gap.until.count));
                 continue;
             }
-            let (history, wanted) = (self.history.clone(), gap.clone());
+            let history = self.history.clone();
+            let wanted = gap.clone();
             match self.node.blocking(move || history.fill(&wanted, &answer)).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => not_taken(*to, &error),
@@ -124,7 +125,8 @@ impl Fetcher {
     async fn replace(&self, damaged: &Summary) -> bool {
         for to in self.others() {
             let Some(records) = self.whole(to, damaged).await else { continue };
-            let (history, at) = (self.history.clone(), damaged.clone());
+            let history = self.history.clone();
+            let at = damaged.clone();
             match self.node.blocking(move || history.replace(&at, &records)).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => not_taken(to, &error),

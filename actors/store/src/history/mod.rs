@@ -151,7 +151,8 @@ impl History {
     }
 
     fn seal(&self, mut summary: Summary) -> Result<(), DiskError> {
-        let (name, bytes) = (file_name(summary.before.count), summary.seal_bytes()?);
+        let name = file_name(summary.before.count);
+        let bytes = summary.seal_bytes()?;
         let sealed = self.files.append(&name, summary.len, &bytes);
         sealed.map_err(|e| DiskError::io("seal", &name, e))?;
         summary.len += bytes.len() as u64;
@@ -195,7 +196,8 @@ impl Inner {
                 Summary::empty(self.durable.clone(), 0)
             }
         };
-        let (len, mut n_records) = (summary.len, 0);
+        let len = summary.len;
+        let mut n_records = 0;
         let is_full = |summary: &Summary, bytes: &[u8]| {
             summary.count() >= SEGMENT_RECORDS || len + bytes.len() as u64 >= SEGMENT_BYTES_MAX
         };
@@ -225,7 +227,8 @@ impl Inner {
         if self.segments.len() < 2 || !goes {
             return None;
         }
-        let (first, oldest) = (*first, oldest.clone());
+        let first = *first;
+        let oldest = oldest.clone();
         self.segments.remove(&first);
         self.damaged.remove(&first);
         self.floor = self.floor.max(oldest.after.count);

@@ -188,7 +188,8 @@ impl History {
             self.note_damage(&summary, error);
         })?;
         let Some(records) = records else { return Ok(none) };
-        let (mut first, mut n_bytes) = (before, 0);
+        let mut first = before;
+        let mut n_bytes = 0;
         while first > records.first && n_bytes < HISTORY_CHUNK_BYTES {
             first -= 1;
             n_bytes += records.encoded(first).len();

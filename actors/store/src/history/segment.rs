@@ -260,7 +260,8 @@ impl<'a> Frames<'a> {
         };
         let found = u32::from_be_bytes(*version);
         if found != HISTORY_VERSION {
-            let (file, known) = ("a segment of the history", HISTORY_VERSION);
+            let file = "a segment of the history";
+            let known = HISTORY_VERSION;
             return Err(DiskError::UnknownVersion { file, found, known });
         }
         Ok(Self { first, bytes, at: PREFIX_BYTES })

@@ -41,7 +41,8 @@ impl Source {
                 acknowledged: true,
             };
             let event = HistoryEvent::Job { job: Box::new(job), cut: false };
-            let (revision, at) = (Revision(position + 10), self.at);
+            let revision = Revision(position + 10);
+            let at = self.at;
             let record = HistoryRecord { position, revision, at, event };
             let encoded = record.encode().expect("encodes");
             self.head = self.head.after(&encoded);
@@ -296,7 +297,8 @@ fn earlier_records_come_newest_first_from_memory_and_from_files() {
     let history = filled(&FaultyDisk::in_memory(), &source);
     source.emit(5);
     history.push(source.from(SEGMENT_RECORDS + 10));
-    let (mut before, mut positions) = (source.head.count, Vec::new());
+    let mut before = source.head.count;
+    let mut positions = Vec::new();
     while let Earlier::Records(records) = history.earlier(3, before).expect("reads") {
         before -= records.len() as u64;
         positions.extend(records.iter().map(|record| record.position));
@@ -311,7 +313,8 @@ fn old_changes_stay_until_there_are_enough_newer_ones() {
     inner.segments.first_entry().expect("some").get_mut().changes = 1;
     for (n_newer, goes) in [(HISTORY_CHANGES_KEPT - 1, false), (HISTORY_CHANGES_KEPT, true)] {
         let last = inner.segments.last_entry().expect("some").into_mut();
-        (last.changes, last.newest) = (n_newer, Timestamp(u64::MAX));
+        last.changes = n_newer;
+        last.newest = Timestamp(u64::MAX);
         assert_eq!(inner.too_old().is_some(), goes, "{n_newer}");
     }
 }

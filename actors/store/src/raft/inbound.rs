@@ -81,7 +81,8 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal
         RaftCall::Append(call) => append(at, call).await.map(RaftAnswer::Append),
         RaftCall::InstallSnapshot(call) => install(at, call).await.map(RaftAnswer::Snapshot),
         RaftCall::Levels(LevelsCall {}) => {
-            let (levels, is_whole) = (at.stopper.levels, at.stopper.may_vote());
+            let levels = at.stopper.levels;
+            let is_whole = at.stopper.may_vote();
             Ok(RaftAnswer::Levels(LevelsAnswer { levels, is_whole }))
         }
         RaftCall::TransferLeader(call) => transfer(raft, &call).await.map(RaftAnswer::Transfer),
@@ -203,7 +204,8 @@ impl Receiver<'_> {
         if self.stopper.log.is_initialised() {
             return Ok(());
         }
-        let (partial, log) = (self.stopper.partial.clone(), self.stopper.log.clone());
+        let partial = self.stopper.partial.clone();
+        let log = self.stopper.log.clone();
         let noted = self.node.blocking(move || partial.begins(|| !log.is_initialised())).await;
         noted.map_err(Refusal::Blocking)?.map_err(Refusal::Disk)
     }

@@ -34,7 +34,8 @@ impl RaftTransport for Stamped {
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
         request.lineage = self.lineage.lineage();
         let sending = self.inner.send(to, request, timeout);
-        let (lineage, outdated) = (self.lineage.clone(), self.outdated.clone());
+        let lineage = self.lineage.clone();
+        let outdated = self.outdated.clone();
         Box::pin(async move {
             let reply = sending.await?;
             if reply.lineage > lineage.lineage() {

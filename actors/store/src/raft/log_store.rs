@@ -93,7 +93,8 @@ impl LogShared {
             failure: None,
             marks,
         };
-        let (state, halt) = (Mutex::new(state), OnceLock::new());
+        let state = Mutex::new(state);
+        let halt = OnceLock::new();
         let flushes = Flushes::default();
         Self { file, disk, state, levels, level_file, latest_at, halt, flushes }
     }

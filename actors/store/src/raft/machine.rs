@@ -108,7 +108,8 @@ impl Machine {
     /// A level is on disk before anything is done under it, and one that this program does not
     /// know is the end of it. Cheap as long as the level stays.
     async fn note_level(&self) -> io::Result<()> {
-        let (level, file) = (self.state.level, self.parts.level_file.clone());
+        let level = self.state.level;
+        let file = self.parts.level_file.clone();
         if level > file.level() {
             self.parts.node.blocking(move || file.reached(level)).await?.map_err(|error| {
                 self.parts.log.fail(&error);
@@ -138,7 +139,8 @@ impl Machine {
         if self.put_off.is_some_and(|at| at.elapsed() < SNAPSHOT_AGAIN) {
             return false;
         }
-        let (snapshots, state) = (self.parts.snapshots.clone(), self.state.clone());
+        let snapshots = self.parts.snapshots.clone();
+        let state = self.state.clone();
         let found = self.parts.node.blocking(move || snapshots.has_room_for(&state)).await;
         // If the free space is unknown, try.
         let has_room = !matches!(found, Ok(Ok(false)));
@@ -222,8 +224,10 @@ impl RaftStateMachine<Config> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
-        let (snapshots, history) = (self.parts.snapshots.clone(), self.parts.history.clone());
-        let (levels, level_file) = (self.parts.levels, self.parts.level_file.clone());
+        let snapshots = self.parts.snapshots.clone();
+        let history = self.parts.history.clone();
+        let levels = self.parts.levels;
+        let level_file = self.parts.level_file.clone();
         let decoded = self
             .parts
             .node
@@ -245,7 +249,8 @@ impl RaftStateMachine<Config> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let (snapshots, levels) = (self.parts.snapshots.clone(), self.parts.levels);
+        let snapshots = self.parts.snapshots.clone();
+        let levels = self.parts.levels;
         let found = self
             .parts
             .node
@@ -295,7 +300,8 @@ impl RaftSnapshotBuilder<Config> for Builder {
             state: self.state.clone(),
         };
         let meta = meta_of(&head)?;
-        let (snapshots, history) = (self.snapshots.clone(), self.history.clone());
+        let snapshots = self.snapshots.clone();
+        let history = self.history.clone();
         let bytes = self
             .node
             .blocking(move || {

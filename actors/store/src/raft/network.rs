@@ -65,7 +65,8 @@ impl Peer {
         let request = RaftRequest::new(self.this, self.target, call);
         let version = request.version;
         let reply = self.transport.send(self.target, request, timeout).await;
-        let (id, target) = (self.this, self.target);
+        let id = self.this;
+        let target = self.target;
         match reply {
             Ok(reply) if reply.version != version => {
                 let text = format!("version {} is not {version}", reply.version);

@@ -177,7 +177,8 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
     let raft_config = raft_config(&config)?;
     let Files { disk, level_file, partial, log, snapshots, kept, history } = open_files(&config)?;
     let lineage = LineageFile::open(disk.clone()).map_err(|source| on_disk(&config, source))?;
-    let (lineage, outdated) = (Arc::new(lineage), Arc::new(watch::Sender::new(None)));
+    let lineage = Arc::new(lineage);
+    let outdated = Arc::new(watch::Sender::new(None));
     let stopping = outdated.subscribe();
     let inner = config.transport.clone();
     config.transport = Arc::new(Stamped { inner, lineage: lineage.clone(), outdated });

@@ -82,7 +82,8 @@ impl Stopper {
     /// This node takes no part any more.
     pub(crate) async fn stop(&self, halt: Halt) {
         self.log.halt(halt.clone());
-        let (disk, level_file) = (self.disk.clone(), self.level_file.clone());
+        let disk = self.disk.clone();
+        let level_file = self.level_file.clone();
         let marking = move || match halt {
             Halt::Diverged(reason) => disk
                 .replace(DIVERGED_FILE, reason.as_bytes())

@@ -26,7 +26,8 @@ pub(crate) fn tick_when_needed(
         loop {
             let (leads, is_alone) = {
                 let now = metrics.borrow_and_update();
-                let (wanted, agreed) = (&now.membership_config, &now.committed_membership_config);
+                let wanted = &now.membership_config;
+                let agreed = &now.committed_membership_config;
                 let holders = wanted.membership().nodes().map(|(node, _)| *node);
                 (now.state == ServerState::Leader, wanted == agreed && holders.eq([this]))
             };

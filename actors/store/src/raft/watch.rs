@@ -43,7 +43,8 @@ impl<T> Shared<T> {
         let mut watchers = self.watchers();
         watchers.n_receivers += 1;
         watchers.last_id += 1;
-        let (id, seen) = (watchers.last_id, seen.unwrap_or(watchers.version));
+        let id = watchers.last_id;
+        let seen = seen.unwrap_or(watchers.version);
         drop(watchers);
         Receiver { shared: self.clone(), id, seen }
     }
@@ -203,7 +204,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let watching: Vec<_> = (0..20)
             .map(|i| {
-                let (mut receiver, order) = (receiver.clone(), order.clone());
+                let mut receiver = receiver.clone();
+                let order = order.clone();
                 tokio::spawn(async move {
                     receiver.changed().await.expect("the sender lives");
                     order.lock().expect("no panic").push(i);

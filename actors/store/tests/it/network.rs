@@ -121,7 +121,8 @@ impl Network {
     fn note(&self, from: NodeUuid, to: NodeUuid, what: &str) {
         let mut world = self.world();
         let at = world.start.elapsed().as_micros();
-        let (from, to) = (from.0.as_u128(), to.0.as_u128());
+        let from = from.0.as_u128();
+        let to = to.0.as_u128();
         world.trace.push(format!("{at} {from}->{to} {what}"));
     }
 

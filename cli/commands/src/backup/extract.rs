@@ -108,7 +108,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let name = RepositoryName::new("local").map_err(|it| CommandError::argument(it.to_string()))?;
     let mut repository = Repository::new(name, place, secrets);
     repository.region = region.unwrap_or(repository.region);
-    let (instance, id, file_system) = (args.instance_name, args.backup, args.file_system);
+    let instance = args.instance_name;
+    let id = args.backup;
+    let file_system = args.file_system;
     if ctx.io.stderr_is_terminal && !ctx.json() {
         ctx.show_status("Opening the file systems of the backup")?;
     }

@@ -32,7 +32,8 @@ pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError
     }
     let wanted =
         FIELDS.iter().filter(|it| fields.is_empty() || fields.iter().any(|name| name == it[0]));
-    let (no_headers, separator) = (headers.no_headers, headers.separator.clone());
+    let no_headers = headers.no_headers;
+    let separator = headers.separator.clone();
     let list = ListArgs { no_headers, separator, ..ListArgs::default() };
     show_rows(ctx, COLUMNS, &wanted.map(|it| json!(it)).collect::<Vec<_>>(), &list)
 }

@@ -199,7 +199,8 @@ fn creation(
 
 impl Move {
     fn prepare(&self, offer: PrivateParams) -> BackupPrepare {
-        let (instance_name, serial) = (self.name.clone(), self.serial);
+        let instance_name = self.name.clone();
+        let serial = self.serial;
         BackupPrepare { instance_name, offer, serial, preview: false, mark: false }
     }
 
@@ -276,7 +277,8 @@ impl Move {
         other: &mut Destination,
         args: &Args,
     ) -> Result<(), CommandError> {
-        let (name, new_name) = (self.name.clone(), self.create.instance_name.clone());
+        let name = self.name.clone();
+        let new_name = self.create.instance_name.clone();
         ctx.say(&format!("Checking that the other cluster can take instance {name}"))?;
         let untouched = format!("instance {name} was not touched");
         self.refresh(ctx).await?;

@@ -28,7 +28,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (repository, backup) = (args.of.repository, args.backup.map(|id| id.to_string()));
+    let repository = args.of.repository;
+    let backup = args.backup.map(|id| id.to_string());
     let op = BackupVerify { repository, instance_name: args.instance_name, backup };
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)

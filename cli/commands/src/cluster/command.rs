@@ -39,11 +39,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (nodes, client) = (args.nodes.find(ctx).await?, ctx.client().await?);
+    let nodes = args.nodes.find(ctx).await?;
+    let client = ctx.client().await?;
     let wanted = RunShell { command: args.words.join(" "), timeout: args.timeout };
     let runs: Vec<_> = nodes.iter().map(|node| client.run_shell(node.uuid, &wanted)).collect();
     let mut answers = futures_util::stream::iter(runs).buffered(args.parallel.into());
-    let (mut documents, mut unknown) = (Vec::new(), Vec::new());
+    let mut documents = Vec::new();
+    let mut unknown = Vec::new();
     for node in nodes.iter().map(|node| &node.name) {
         match answers.next().await {
             Some(Ok(ran)) if args.failure_only && ran.status == 0 => {}

@@ -45,8 +45,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let (path, content, mode) = read(&args.file).map_err(|error| {
         CommandError::argument(format!("cannot read {}: {error}", args.file.display()))
     })?;
-    let (nodes, client) = (args.nodes.find(ctx).await?, ctx.client().await?);
-    let (mut copied, mut failed) = (Vec::new(), Vec::new());
+    let nodes = args.nodes.find(ctx).await?;
+    let client = ctx.client().await?;
+    let mut copied = Vec::new();
+    let mut failed = Vec::new();
     for node in &nodes {
         if ctx.io.stderr_is_terminal {
             ctx.show_status(&format!("Copying to {} ...", node.name))?;
@@ -54,7 +56,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         match client.put_file(node.uuid, &path, &content, mode).await {
             Ok(()) => copied.push(&node.name),
             Err(error) => {
-                let (name, why) = (&node.name, why_not(&error));
+                let name = &node.name;
+                let why = why_not(&error);
                 ctx.warn(&format!("Copy of file {path} to node {name} failed: {why}"))?;
                 failed.push(name);
             }

@@ -165,7 +165,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let client = ctx.client().await?;
     let nodes = select(&client, &args).await?;
     if !args.force {
-        let (n_nodes, n_switched) = (nodes.all.len(), nodes.switched.len());
+        let n_nodes = nodes.all.len();
+        let n_switched = nodes.switched.len();
         let (verb, state) = if args.on { ("starts", "on") } else { ("stops", "off") };
         let question = format!(
             "This {verb} the guests of {n_nodes} node(s) and switches {n_switched} machine(s) \
@@ -201,7 +202,9 @@ async fn off(
         ctx.say("Automatic failover is now off; switch it on again with `gnt-cluster modify`.")?;
     }
     let stop = |instance_name| {
-        let (timeout, force, ignore_offline_nodes) = (args.shutdown_timeout.into(), true, false);
+        let timeout = args.shutdown_timeout.into();
+        let force = true;
+        let ignore_offline_nodes = false;
         InstanceShutdown { instance_name, timeout, no_remember: true, force, ignore_offline_nodes }
             .into()
     };
@@ -224,7 +227,8 @@ async fn on(
     nodes: &Selected,
 ) -> Result<(), CommandError> {
     let switched = switch(ctx, args, nodes, OobAction::PowerOn).await;
-    let (begun, mut told) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut told = Vec::new();
     let mut started = Ok(());
     let mut waiting = nodes.all.clone();
     while !waiting.is_empty() && begun.elapsed() < BOOT_TIME_MAX {
@@ -267,7 +271,8 @@ async fn end_pause(
 
 /// The nodes that have reported, or have nothing to report, and the others.
 fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
-    let (mut up, mut silent) = (Vec::new(), Vec::new());
+    let mut up = Vec::new();
+    let mut silent = Vec::new();
     for node in reports {
         if node.offline || node.memory.is_some() {
             up.push(node.name.to_string());

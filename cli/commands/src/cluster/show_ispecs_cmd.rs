@@ -29,7 +29,8 @@ pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
 
 pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let cluster = ctx.client().await?.cluster().await?.cluster;
-    let (std, bounds) = (pairs(&cluster.policy.std), bounds_option(&cluster.policy.bounds));
+    let std = pairs(&cluster.policy.std);
+    let bounds = bounds_option(&cluster.policy.bounds);
     let command = format!("gnt-cluster init --ipolicy-std-specs {std}{bounds} {}", cluster.name);
     ctx.set_document(json!({ "command": command }));
     ctx.say(&command)

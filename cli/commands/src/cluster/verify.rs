@@ -74,7 +74,8 @@ pub(super) async fn run_for_groups<O: Operation>(
         let numbers: Vec<String> = jobs.iter().map(ToString::to_string).collect();
         ctx.say(&format!("Submitted jobs {}", numbers.join(", ")))?;
     }
-    let (client, mut ends) = (ctx.client().await?, Vec::new());
+    let client = ctx.client().await?;
+    let mut ends = Vec::new();
     for job in jobs {
         ctx.say(&format!("Waiting for job {job} ..."))?;
         ends.push(follow(ctx, &client, (job, Place::ALONE), false).await?);

@@ -28,10 +28,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (submit, dry_run) = (SubmitArgs::default(), DryRunArgs::default());
+    let submit = SubmitArgs::default();
+    let dry_run = DryRunArgs::default();
     let options = JobArgs { submit, dry_run, priority: args.priority }.op();
     let op = ClusterVerifyDisks { group_name: args.node_group, is_strict: !args.no_strict };
-    let (request, mut lines, mut activations) = (ctx.request(op, &options), Vec::new(), Vec::new());
+    let request = ctx.request(op, &options);
+    let mut lines = Vec::new();
+    let mut activations = Vec::new();
     for check in run_for_groups::<GroupVerifyDisks>(ctx, request).await? {
         for (node, why) in &check.node_errors {
             lines.push(format!("Error gathering data on node {node}: {why}"));

@@ -69,7 +69,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (hosts, machine) = (hosts(&args)?, ctx.machine.clone());
+    let hosts = hosts(&args)?;
+    let machine = ctx.machine.clone();
     let mut files = args.executable.iter().chain(&args.auxfile);
     if let Some(path) = files.find(|it| !it.is_file()) {
         return Err(CommandError::argument(format!("there is no file {}", path.display())));
@@ -122,10 +123,12 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
 }
 
 async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
-    let (login, time) = (format!("{}@{host}", args.user), Duration::from(args.timeout));
+    let login = format!("{}@{host}", args.user);
+    let time = Duration::from(args.timeout);
     // Files go through standard input, because a fresh machine may have no server for scp.
     let ssh = |line: &str, input: &Path| {
-        let (input, line) = (input.to_string_lossy(), format!("exec 2>&1; {line}"));
+        let input = input.to_string_lossy();
+        let line = format!("exec 2>&1; {line}");
         let words =
             ["/bin/sh", "-c", r#"exec ssh -o BatchMode=yes -- "$@" <"$0""#, &input, &login, &line];
         machine.run_program(words.map(str::to_owned).to_vec(), time)
@@ -139,7 +142,8 @@ async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<Strin
     for file in [executable].into_iter().chain(&args.auxfile) {
         ssh(&format!("cd {dir} && cat >./{}", name(file)), file).await?;
     }
-    let (name, words) = (name(executable), args.args.as_deref().unwrap_or_default());
+    let name = name(executable);
+    let words = args.args.as_deref().unwrap_or_default();
     let run = format!("cd {dir} && chmod +x ./{name} && (./{name} {words})");
     ssh(&format!("{run}; status=$?; rm -r {dir}; exit $status"), nothing).await
 }

@@ -59,7 +59,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     say(ctx, "Loading...")?;
     let jobs = load(ctx, &args)?;
     let n_ops: usize = jobs.iter().map(|(_, job)| job.ops.len()).sum();
-    let (n_jobs, begun) = (jobs.len(), (ctx.io.now)());
+    let n_jobs = jobs.len();
+    let begun = (ctx.io.now)();
     say(ctx, "Submitting...")?;
     let submitted = submit(ctx, jobs, args.each).await?;
     let waiting = (ctx.io.now)();

@@ -46,7 +46,8 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
     if is_typed {
         ctx.prompt(prompt)?;
     }
-    let (mut typed, mut is_canceled) = (Vec::new(), false);
+    let mut typed = Vec::new();
+    let mut is_canceled = false;
     while typed.len() <= size_of::<char>() * PASSWORD_LENGTHS.end() {
         match ctx.io.stdin.read_u8().await {
             Ok(b'\r' | b'\n') | Err(_) => break,

@@ -175,7 +175,8 @@ impl Renewal {
     async fn install(&self, client: &Client, node: &Reached) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
         let stage = output(shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?)?;
-        let (mut outcome, quoted) = (Ok(()), shell_word(&stage));
+        let mut outcome = Ok(());
+        let quoted = shell_word(&stage);
         for (name, content) in &self.files {
             let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
             outcome = outcome.and(put.map_err(NodeError::from));
@@ -190,7 +191,9 @@ impl Renewal {
         if self.files.is_empty() {
             return Ok(());
         }
-        let (client, mut failed, mut done) = (ctx.client().await?, Vec::new(), Vec::new());
+        let client = ctx.client().await?;
+        let mut failed = Vec::new();
+        let mut done = Vec::new();
         let names = Vec::from_iter(self.files.iter().map(|(name, _)| *name));
         for node in &self.nodes {
             // The question and the job before this can take any time.

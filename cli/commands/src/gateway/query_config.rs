@@ -23,7 +23,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (confd, mut values, mut unknown) = (args.confd.into(), Vec::new(), Vec::new());
+    let confd = args.confd.into();
+    let mut values = Vec::new();
+    let mut unknown = Vec::new();
     for path in &args.paths {
         match ctx.machine.ask_confd(&confd, (CONFIGURATION, json!(path))).await? {
             Ok(value) => values.push((path, value)),

@@ -70,7 +70,8 @@ fn filled(all: &Value, own: Option<&BTreeMap<String, String>>) -> Info {
 }
 
 fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
-    let (defaults, own) = (Defaults { cluster, group: Some(group) }, &group.settings);
+    let defaults = Defaults { cluster, group: Some(group) };
+    let own = &group.settings;
     let disk_overrides = defaults.disk_overrides();
     let own_disk_texts = own.diskparams.to_texts();
     let node_parameters = defaults.node_parameters(&NodeOverrides::default());

@@ -61,7 +61,8 @@ impl Record {
                 }
             };
             if !is_ours {
-                let (record, named) = (file.display(), path.display());
+                let record = file.display();
+                let named = path.display();
                 return Err(CommandError::argument(format!(
                     "{record} is damaged: {named} does not belong to Gantry"
                 )));

@@ -62,7 +62,8 @@ pub(crate) fn print_start_hint(
 /// # Errors
 /// When a path cannot be written into a unit.
 pub(super) fn text(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
-    let (program, state_dir) = (word(program)?, word(state_dir)?);
+    let program = word(program)?;
+    let state_dir = word(state_dir)?;
     let no_cluster = ExitCode::NOT_A_CLUSTER.0;
     Ok(format!(
         "\
@@ -119,7 +120,8 @@ WantedBy=multi-user.target
 /// # Errors
 /// When a path cannot be written into a unit.
 pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
-    let (program, state_dir) = (word(program)?, word(state_dir)?);
+    let program = word(program)?;
+    let state_dir = word(state_dir)?;
     let user = crate::installation::gateway::USER;
     Ok(format!(
         "\

@@ -255,7 +255,8 @@ impl Args {
             new.communication =
                 new.communication.or((other.nics.len() < n_nics).then_some(Choice::Yes));
             (0..).zip(&mut other.nics).for_each(|(index, nic)| nic.index = index);
-            (new.no_nics, new.net) = (other.nics.is_empty(), other.nics);
+            new.no_nics = other.nics.is_empty();
+            new.net = other.nics;
         }
         let own = (other.hypervisor.clone(), KeyValues::new());
         let (hypervisor, given) = new.hypervisor_parameters.get_or_insert(own);
@@ -344,7 +345,8 @@ impl NewInstanceArgs {
             Some(template) => template,
             None => default_template(ctx).await?,
         };
-        let (imports, pair) = (mode == CreateMode::Import, self.node.as_ref());
+        let imports = mode == CreateMode::Import;
+        let pair = self.node.as_ref();
         Ok(InstanceCreate {
             disks: match imports && self.os_size.is_none() && self.disks.is_empty() {
                 true => Vec::new(),

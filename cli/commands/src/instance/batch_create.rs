@@ -34,7 +34,8 @@ pub(crate) struct Args {
 }
 
 fn read(path: &Path) -> Result<Value, CommandError> {
-    let (name, mut bytes) = (path.display().to_string(), Vec::new());
+    let name = path.display().to_string();
+    let mut bytes = Vec::new();
     let file = std::fs::File::open(path);
     file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(
         |source| {
@@ -73,8 +74,8 @@ fn read_sizes(value: &mut Value) {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (mut instances, iallocator) =
-        (json!(read(&args.file)?), args.iallocator.and_then(Allocator::named));
+    let mut instances = json!(read(&args.file)?);
+    let iallocator = args.iallocator.and_then(Allocator::named);
     read_sizes(&mut instances);
     let fields = json!({
         "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,

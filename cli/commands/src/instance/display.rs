@@ -118,7 +118,8 @@ mod tests {
     use super::*;
 
     fn at(protocol: &'static str, bind: &str) -> Display {
-        let (node, bind) = ("n1".to_owned(), bind.to_owned());
+        let node = "n1".to_owned();
+        let bind = bind.to_owned();
         Display { protocol, node, bind, port: 11_000, uses_tls: false, password_file: None }
     }
 

@@ -63,7 +63,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     let mut columns = ["Instance", "Snapshot", "Time", "Disks", "Guest", "State"].map(Column::left);
     columns[3].align_right = true;
-    let (headers, separator) = (!args.headers.no_headers, args.headers.separator.as_deref());
+    let headers = !args.headers.no_headers;
+    let separator = args.headers.separator.as_deref();
     let rows: Vec<_> = all.iter().map(row).collect();
     format_table(&columns, &rows, headers, separator).iter().try_for_each(|line| ctx.say(line))
 }

@@ -43,7 +43,8 @@ fn type_argument(text: &str) -> Result<RebootType, UnknownRebootType> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (reboot_type, shutdown_timeout) = (args.reboot_type, args.shutdown_timeout.into());
+    let reboot_type = args.reboot_type;
+    let shutdown_timeout = args.shutdown_timeout.into();
     let ignore_secondaries = args.ignore_secondaries;
     on_each(ctx, "reboot", &args.instances, args.job, |target| {
         let instance_name = target.name.clone();

@@ -38,7 +38,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (timeout, no_remember, force) = (args.timeout.into(), args.no_remember, args.force);
+    let timeout = args.timeout.into();
+    let no_remember = args.no_remember;
+    let force = args.force;
     let ignore_offline_nodes = args.ignore_offline;
     on_each(ctx, "shutdown", &args.instances, args.job, |target| {
         let instance_name = target.name.clone();

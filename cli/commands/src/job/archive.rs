@@ -22,7 +22,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let answers = client.archive(args.jobs.clone()).await?;
-    let (mut archived, mut n_failed) = (Vec::new(), 0);
+    let mut archived = Vec::new();
+    let mut n_failed = 0;
     for (job, answer) in args.jobs.iter().zip(answers) {
         match answer {
             Ok(()) => archived.push(*job),

@@ -120,7 +120,8 @@ pub(super) async fn on_chosen(
     let jobs = chosen.jobs(ctx, question).await?;
     let client = ctx.client().await?;
     let n_jobs = jobs.len();
-    let (mut documents, mut n_failed) = (Vec::new(), 0);
+    let mut documents = Vec::new();
+    let mut n_failed = 0;
     for job in jobs {
         let (success, text) = match act(client.clone(), job).await {
             Err(error) if is_unknown(&error) => (false, Canceled::Over.text(job)),

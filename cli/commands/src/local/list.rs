@@ -46,7 +46,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     show_usual_rows(ctx, COLUMNS, &USUAL, &all.guests, &args.list)?;
-    let (node, master) = (&all.node, &all.master);
+    let node = &all.node;
+    let master = &all.master;
     ctx.warn(&match master {
         MasterSeen::Reachable { master } => format!("{node} reaches master {master}."),
         MasterSeen::Unreachable { reason } => format!("{node} cannot reach a master: {reason}"),

@@ -59,7 +59,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 }
 
 fn risk(ctx: &Context<'_>, all: &LocalGuests, guest: &LocalGuest) -> String {
-    let (name, node, epoch) = (&guest.name, &all.node, guest.epoch);
+    let name = &guest.name;
+    let node = &all.node;
+    let epoch = guest.epoch;
     let since = guest.since.map(|since| format_time(since, &(ctx.io.time_zone)()));
     let at = since.map_or_else(String::new, |since| format!(" at {since}"));
     format!(

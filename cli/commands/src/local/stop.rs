@@ -36,7 +36,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let by_job = format!("gantry instance shutdown {}", guest.name);
     without_master(&all, args.force, &by_job)?;
     if args.timeout.0 > 0 {
-        let (name, seconds) = (&guest.name, args.timeout.0 / 1000);
+        let name = &guest.name;
+        let seconds = args.timeout.0 / 1000;
         ctx.warn(&format!(
             "Asking {name} to shut down; after {seconds} s it is killed. --timeout 0 kills it now."
         ))?;

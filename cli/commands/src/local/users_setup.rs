@@ -29,7 +29,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
         return Err(declined.hint("use --yes-do-it to skip the question"));
     }
-    let (machine, mut created) = (ctx.machine.clone(), Vec::new());
+    let machine = ctx.machine.clone();
+    let mut created = Vec::new();
     for group in LOCAL_GROUPS {
         if machine.create_group(group).await? {
             created.push(group);

@@ -74,7 +74,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if is_paused && !args.ignore_pause {
         return Ok(());
     }
-    let (machine, state_dir) = (ctx.machine.clone(), ctx.state_dir());
+    let machine = ctx.machine.clone();
+    let state_dir = ctx.state_dir();
     let is_master = machine.node_name(&state_dir).as_ref() == Some(&info.master.name);
     for failure in machine.run_watcher_hooks(state_dir).await {
         ctx.warn(&failure)?;

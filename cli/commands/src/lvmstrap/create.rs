@@ -113,7 +113,8 @@ mod tests {
     use super::*;
 
     fn disk(name: &str, removable: bool, used: DiskUse) -> MachineDisk {
-        let (path, model) = (format!("/dev/{name}"), String::new());
+        let path = format!("/dev/{name}");
+        let model = String::new();
         MachineDisk { path, size: MiB(4096), model, removable, used }
     }
 

@@ -118,7 +118,8 @@ fn addresses(network: &NetworkDetails) -> Vec<String> {
     if let Some(map) = &network.map {
         lines.push("  Usage map:".into());
         for (first, line) in (0..).step_by(MAP_COLUMNS).zip(map.as_bytes().chunks(MAP_COLUMNS)) {
-            let (line, last) = (String::from_utf8_lossy(line), first + MAP_COLUMNS - 1);
+            let line = String::from_utf8_lossy(line);
+            let last = first + MAP_COLUMNS - 1;
             lines.push(format!("     {first:>4} {line:<MAP_COLUMNS$} {last}"));
         }
         lines.push("         (X) used    (.) free".into());

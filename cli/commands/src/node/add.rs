@@ -104,7 +104,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let readd = change.map(Box::new);
     let reason = ctx.reason();
     let name = args.node_name;
-    let (valid, priority) = (args.valid, args.priority.number());
+    let valid = args.valid;
+    let priority = args.priority.number();
     let wanted = TokenIssue { node_name: name.clone(), valid, terms, readd, priority, reason };
     let issued = ctx.client().await?.issue_token(&wanted).await;
     let issued = issued.map_err(|error| match error.fault().map(|fault| fault.code) {

@@ -36,7 +36,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
+    let node = &args.node_name;
+    let names = primary_instances(ctx, &args.node_name).await?;
     if names.is_empty() {
         ctx.set_document(json!({ "jobs": [] }));
         return ctx.warn(&format!("No primary instances on node {node}, exiting."));

@@ -47,7 +47,8 @@ impl View for InstanceDisks {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (typed, client) = ([args.node_name.to_string()], ctx.client().await?);
+    let typed = [args.node_name.to_string()];
+    let client = ctx.client().await?;
     ctx.typed(Resource::Node, &typed);
     let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &typed).await?;
     let node = full_names.first().unwrap_or(&args.node_name);
@@ -91,6 +92,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let mut columns = ["Node", "Minor", "Instance", "Disk", "Role", "PeerNode"].map(Column::left);
     columns[1].align_right = true;
-    let (headers, separator) = (!args.headers.no_headers, args.headers.separator.as_deref());
+    let headers = !args.headers.no_headers;
+    let separator = args.headers.separator.as_deref();
     format_table(&columns, &rows, headers, separator).iter().try_for_each(|line| ctx.say(line))
 }

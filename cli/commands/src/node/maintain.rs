@@ -141,7 +141,8 @@ async fn ways_out(
     client: &Client,
     node: &NodeName,
 ) -> Result<Vec<Move>, CommandError> {
-    let (mode, node_name) = (EvacuationMode::PrimaryOnly, node.clone());
+    let mode = EvacuationMode::PrimaryOnly;
+    let node_name = node.clone();
     let op = NodeEvacuate {
         node_name,
         mode,
@@ -199,7 +200,8 @@ fn job(
     let guest = instances.get(&instance);
     let has_home =
         guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG)));
-    let (object, tags) = (TagObject::Instance(instance), vec![format!("{HOME_TAG}{node}")]);
+    let object = TagObject::Instance(instance);
+    let tags = vec![format!("{HOME_TAG}{node}")];
     let ops = match is_back {
         true => [op, Some(TagsDel { object, tags }.into())],
         false => [(!has_home).then(|| TagsSet { object, tags }.into()), op],
@@ -215,7 +217,9 @@ fn show(
     moves: &[Move],
     instances: &BTreeMap<InstanceName, Guest>,
 ) -> Result<(), CommandError> {
-    let (mut rows, mut documents, mut total) = (Vec::new(), Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
+    let mut total = 0;
     for Move { instance, target, op } in moves {
         let copy_seconds = instances.get(instance).map_or(0, |guest| {
             let limit = guest.bandwidth.filter(|limit| *limit > 0);

@@ -48,7 +48,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
+    let node = &args.node_name;
+    let names = primary_instances(ctx, &args.node_name).await?;
     if names.is_empty() {
         ctx.say(&format!("No primary instances on node {node}, exiting."))?;
     } else if !args.force && args.job.takes_effect() {

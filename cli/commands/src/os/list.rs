@@ -29,7 +29,8 @@ pub(crate) async fn names(
 ) -> Result<Vec<String>, CommandError> {
     let mut names = Vec::new();
     for os in ask(ctx, &["name", "variants"], priority).await? {
-        let (name, variants) = (leaf(&os["name"]), words(&os["variants"]));
+        let name = leaf(&os["name"]);
+        let variants = words(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         names.extend(variants.is_empty().then_some(name));
     }

@@ -74,7 +74,8 @@ pub(super) fn add_key(
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     Place::parse(&args.place).map_err(|error| CommandError::argument(error.to_string()))?;
-    let (mut op, path) = (args.settings.opcode(args.name)?, args.key_file.as_path());
+    let mut op = args.settings.opcode(args.name)?;
+    let path = args.key_file.as_path();
     let is_new = !path.exists();
     add_key(&mut op, "--key-file", path, args.job.takes_effect())?;
     op.place = Some(args.place);
@@ -92,7 +93,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     // Also for a file that exists: an attempt that failed may have written it.
     if args.job.takes_effect() {
-        let (what, path) = (if is_new { "The new key" } else { "The key" }, path.display());
+        let what = if is_new { "The new key" } else { "The key" };
+        let path = path.display();
         ctx.prompt(&format!(
             "{what} is in {path}. Keep a copy outside the cluster: a restore needs it.\n"
         ))?;

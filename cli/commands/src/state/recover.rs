@@ -32,7 +32,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (state_dir, machine) = (ctx.state_dir(), ctx.machine.clone());
+    let state_dir = ctx.state_dir();
+    let machine = ctx.machine.clone();
     let kept = machine.kept_state(state_dir.clone()).await?;
     for line in lines(ctx, &kept) {
         ctx.say(&line)?;

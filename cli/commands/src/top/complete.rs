@@ -107,7 +107,8 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
     let mut command = &root;
     let mut noun = program.name().trim_start_matches("gnt-").to_owned();
     let mut wants_value: Option<&Arg> = None;
-    let (mut n_positionals, mut only_positionals) = (0, false);
+    let mut n_positionals = 0;
+    let mut only_positionals = false;
     for word in given {
         if word == "=" {
             // Bash cuts there.
@@ -122,7 +123,8 @@ fn expected(program: Program, definition: Command, given: &[String], current: &s
                     if program == Program::Gantry && std::ptr::eq(command, &root) {
                         noun = word.clone();
                     }
-                    (command, n_positionals) = (inner, 0);
+                    command = inner;
+                    n_positionals = 0;
                 }
                 None => n_positionals += 1,
             }

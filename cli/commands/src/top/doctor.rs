@@ -23,7 +23,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (machine, state_dir, json) = (ctx.machine.clone(), ctx.state_dir(), ctx.json());
+    let machine = ctx.machine.clone();
+    let state_dir = ctx.state_dir();
+    let json = ctx.json();
     let coloured = ctx.io.stdout_is_terminal && ctx.io.var("NO_COLOR").is_none();
     let mut findings = Vec::new();
     let out = if json { &mut ctx.io.stderr } else { &mut ctx.io.stdout };
@@ -38,7 +40,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     };
     machine.doctor(state_dir, &mut say).await?;
     let count = |verdict| findings.iter().filter(|f| f.verdict == verdict).count();
-    let (n_failed, n_warnings) = (count(Verdict::Failed), count(Verdict::Warning));
+    let n_failed = count(Verdict::Failed);
+    let n_warnings = count(Verdict::Warning);
     let rows: Vec<_> = findings
         .iter()
         .map(|finding| {

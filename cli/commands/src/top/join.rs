@@ -54,7 +54,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "node_name": joined.node_name,
         "address": joined.address,
     }));
-    let (cluster, name, address) = (&joined.cluster_name, &joined.node_name, &joined.address);
+    let cluster = &joined.cluster_name;
+    let name = &joined.node_name;
+    let address = &joined.address;
     ctx.say(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
     print_start_hint(ctx, &state_dir)
 }

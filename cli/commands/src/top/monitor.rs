@@ -55,7 +55,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut cursor = client.news(None).await?.cursor;
     // The events take the place of the one document at the end.
     let as_json = std::mem::take(&mut ctx.globals.json);
-    let (begun, zone) = (Instant::now(), (ctx.io.time_zone)());
+    let begun = Instant::now();
+    let zone = (ctx.io.time_zone)();
     while args.time.is_none_or(|time| begun.elapsed() < Duration::from(time)) {
         tokio::time::sleep(PAUSE).await;
         let news = client.news(Some(cursor)).await?;

@@ -69,7 +69,8 @@ impl InstanceHealth {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let selected = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
     let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
-    let (client, mut free_memory) = (ctx.client().await?, BTreeMap::new());
+    let client = ctx.client().await?;
+    let mut free_memory = BTreeMap::new();
     complete_info(ctx, &client).await?;
     for NodeMemory { name, offline, free } in client.list::<NodeMemory>(&[]).await? {
         if let Some(free) = free {
@@ -88,7 +89,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             user_down.insert(instance.name);
         }
     }
-    let (state, machine) = (client.export_state().await?, ctx.machine.clone());
+    let state = client.export_state().await?;
+    let machine = ctx.machine.clone();
     if ctx.io.stderr_is_terminal {
         ctx.show_status("Simulating ...")?;
     }

@@ -203,7 +203,8 @@ async fn modify_changes_the_size_of_the_candidate_pool() {
         OpCode::ClusterSetParams(op) => (op.candidate_pool_size, op.auto_failover),
         other => panic!("{other:?}"),
     });
-    let (pool, none) = ((Some(3), None), (None, None));
+    let pool = (Some(3), None);
+    let none = (None, None);
     assert_eq!(sizes.collect::<Vec<_>>(), [pool, pool, (None, Some(true)), none, none, none]);
 }
 

@@ -24,7 +24,8 @@ fn every_command_in_the_documentation_can_be_read() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let pages = std::fs::read_dir(root.join("docs")).expect("the manual");
     let pages = pages.map(|page| page.expect("a page").path()).chain([root.join("README.md")]);
-    let (mut n_commands, mut wrong) = (0, Vec::new());
+    let mut n_commands = 0;
+    let mut wrong = Vec::new();
     for path in pages {
         let page = std::fs::read_to_string(&path).expect("text");
         for line in commands(&page) {

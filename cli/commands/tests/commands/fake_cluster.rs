@@ -60,7 +60,8 @@ impl Trouble {
         let message = envelope.message.to_string();
         match self {
             Self::OtherVersion => {
-                let (path, reason) = (envelope.to.to_string(), "no such message".to_owned());
+                let path = envelope.to.to_string();
+                let reason = "no such message".to_owned();
                 Err(NotDelivered::NotUnderstood { path, message, reason }.into())
             }
             Self::NoMaster => {
@@ -322,7 +323,8 @@ impl FakeCluster {
     /// `None` is no answer for ever.
     fn answer(&self, envelope: &Envelope) -> Option<Result<Bytes, AskError>> {
         let mut state = self.0.lock().expect("not poisoned");
-        let (body, path) = (&envelope.body, envelope.to.as_str());
+        let body = &envelope.body;
+        let path = envelope.to.as_str();
         if let Some(trouble) = state.trouble {
             return Some(trouble.answer(envelope));
         }
@@ -348,7 +350,10 @@ impl FakeCluster {
             QueryJobs::WIRE_NAME => state.jobs(&decode(body).expect("decodes")),
             QueryFields::WIRE_NAME => {
                 let QueryFields { resource, fields } = decode(body).expect("decodes");
-                let (names, archived, filter, from) = (Vec::new(), false, None, None);
+                let names = Vec::new();
+                let archived = false;
+                let filter = None;
+                let from = None;
                 let asked =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
                 reply::<QueryFields>(&table_of(&asked, state.unknown_fields).map(|table| Fields {

@@ -25,7 +25,8 @@ use crate::harness::NOW;
 
 /// One, of a reader.
 pub(crate) fn certificates() -> Result<Bytes, AskError> {
-    let (role, holder) = ("reader".to_owned(), "monitoring".to_owned());
+    let role = "reader".to_owned();
+    let holder = "monitoring".to_owned();
     let record = IssuedRecord { role, holder, at: NOW };
     let id = HolderUuid(uuid::Uuid::from_u128(7));
     reply::<QueryCertificates>(&Ok(vec![CertificateRow { id, record, revoked: false }]))
@@ -136,7 +137,8 @@ pub(crate) fn piece_of_state(asked: &ExportState) -> Result<Bytes, AskError> {
     let document = b"gantry state 1: cluster cluster.example, entry 4711\n...";
     let begin = usize::try_from(asked.offset).expect("a small number");
     let end = if begin == 0 { 20 } else { document.len() };
-    let (revision, size_bytes) = (4711, document.len() as u64);
+    let revision = 4711;
+    let size_bytes = document.len() as u64;
     reply::<ExportState>(&Ok(StatePiece {
         revision,
         size_bytes,

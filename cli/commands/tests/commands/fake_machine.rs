@@ -70,7 +70,8 @@ impl Tools for FakeMachine {
     }
 
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
-        let (stopped, unprotected) = (Vec::new(), Vec::new());
+        let stopped = Vec::new();
+        let unprotected = Vec::new();
         let forecast = Forecast { master: None, election: None, stopped, unprotected };
         self.note(format!("{:?}", scenario.failing), forecast)
     }

@@ -28,7 +28,8 @@ fn state() -> ClusterState {
     });
     let network: Network = from_value(network).expect("a network");
     let filter: JobFilter = from_value(filter).expect("a filter");
-    let (info, mut state) = (cluster(), ClusterState::default());
+    let info = cluster();
+    let mut state = ClusterState::default();
     for mut group in info.groups {
         group.networks.insert(network.uuid, NicParams::default());
         state.groups.insert(group.uuid, Arc::new(group));
@@ -42,7 +43,9 @@ fn state() -> ClusterState {
 pub(crate) fn of_engine(asked: &QueryTable) -> Result<Table, Fault> {
     let QueryTable { resource, fields, names, filter, .. } = asked;
     let asked = Asked { resource: *resource, fields, names, filter: filter.as_ref(), from: None };
-    let (picture, jobs, locks) = (Picture::default(), BTreeMap::new(), locks());
+    let picture = Picture::default();
+    let jobs = BTreeMap::new();
+    let locks = locks();
     let homes = &Homes::default();
     let live =
         Live { picture: &picture, jobs: &jobs, archived: &[], locks: &locks, cluster: None, homes };

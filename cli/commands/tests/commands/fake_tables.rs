@@ -409,7 +409,8 @@ pub(crate) fn nodes() -> Vec<Field> {
 
 pub(crate) fn cluster() -> ClusterInfo {
     let at = Timestamp(CTIME);
-    let (node, group) = (NodeUuid(Uuid::from_u128(0xa1)), GroupUuid(Uuid::from_u128(0x90)));
+    let node = NodeUuid(Uuid::from_u128(0xa1));
+    let group = GroupUuid(Uuid::from_u128(0x90));
     ClusterInfo {
         cluster: Cluster {
             enabled_hypervisors: vec![HypervisorKind::Kvm, HypervisorKind::Fake],

@@ -41,7 +41,8 @@ impl Root {
 
     /// Every file, as paths from the root.
     fn files(&self) -> Vec<String> {
-        let (mut open, mut files) = (vec![self.path.clone()], Vec::new());
+        let mut open = vec![self.path.clone()];
+        let mut files = Vec::new();
         while let Some(dir) = open.pop() {
             for entry in dir.read_dir().expect("a directory") {
                 let path = entry.expect("an entry").path();

@@ -318,7 +318,8 @@ async fn the_os_of_a_reinstall_is_selected_by_its_number() {
 
 #[tokio::test(start_paused = true)]
 async fn a_private_key_does_not_get_into_a_job() {
-    let (session, file) = (Session::new(), tempfile::NamedTempFile::new().expect("made"));
+    let session = Session::new();
+    let file = tempfile::NamedTempFile::new().expect("made");
     std::fs::write(&file, "the first line of a private key\nb3BlbnNzaA\n").expect("written");
     let line = format!("gnt-instance add -o image:a --ssh-key {} web3", file.path().display());
     let said = session.run(&line).await.stderr;

@@ -106,7 +106,8 @@ async fn balanced(options: &str) -> Value {
 
 #[tokio::test]
 async fn the_default_copies_less_for_a_score_that_is_as_good() {
-    let (ours, theirs) = (balanced("").await, balanced("--algorithm hbal").await);
+    let ours = balanced("").await;
+    let theirs = balanced("--algorithm hbal").await;
     let number = |document: &Value, key: &str| document[key].as_f64().expect("a number");
     assert!(number(&ours, "score") <= number(&theirs, "score") + 1e-8);
     assert!(number(&ours, "copied_mib") < number(&theirs, "copied_mib"), "{ours}");

@@ -100,7 +100,8 @@ fn sample(path: &[String], command: &Command) -> Sample {
 
 /// A path becomes one in the directory of the test, and a file one of the examples.
 fn harmless(word: &str) -> String {
-    let (path, example) = (Path::new(word), format!("tests/examples/{word}"));
+    let path = Path::new(word);
+    let example = format!("tests/examples/{word}");
     match path.file_name().and_then(|name| name.to_str()) {
         Some(name) if path.is_absolute() && path.components().count() > 2 => {
             if path.extension().is_some() { format!("{{dir}}/{name}") } else { "{dir}".to_owned() }

@@ -166,7 +166,8 @@ fn keys_of(option: &str) -> Vec<String> {
 /// refuse in words of their own.
 fn places(samples: &[Sample]) -> Vec<Place<'_>> {
     let gantry = command_of(Program::Gantry);
-    let (mut definitions, mut lists) = (BTreeSet::new(), BTreeSet::new());
+    let mut definitions = BTreeSet::new();
+    let mut lists = BTreeSet::new();
     let mut places = Vec::new();
     let is_ours = |sample: &&Sample| {
         sample.words[1] != "placement" && !FAILS.contains(&sample.name().as_str())
@@ -190,7 +191,8 @@ fn places(samples: &[Sample]) -> Vec<Place<'_>> {
 
 /// What is wrong with the answer to this value; nothing if it is taken, or refused as it should be.
 async fn complaint(place: &Place<'_>, form: &str, value: &str) -> Option<String> {
-    let (session, whole) = (obliging(), form.replace("{}", value));
+    let session = obliging();
+    let whole = form.replace("{}", value);
     let ran = run_in_dir(&session, place.with(&whole)).await;
     let command = place.sample.name();
     // As with Ganeti it says nothing where it finds nothing.
@@ -208,7 +210,9 @@ async fn complaint(place: &Place<'_>, form: &str, value: &str) -> Option<String>
         Ok(_) => "it is not named".to_owned(),
     };
     let shown = |text: &str| text.chars().take(500).collect::<String>();
-    let (arg, whole, said) = (place.arg.get_id(), shown(&whole), shown(&ran.stderr));
+    let arg = place.arg.get_id();
+    let whole = shown(&whole);
+    let said = shown(&ran.stderr);
     Some(format!("{command} {arg} {whole}: {what}\n{said}"))
 }
 

@@ -218,7 +218,8 @@ fn fault_details(fault: &Fault) -> String {
 fn wanted_text(error: &WantedError) -> String {
     match error {
         WantedError::Filter(error) => {
-            let (shown, sentence) = (error.shown(), error.sentence());
+            let shown = error.shown();
+            let sentence = error.sentence();
             let [line, mark] = error.marked();
             format!(
                 "Error while parsing query filter: Failed to parse query filter '{shown}': \
@@ -273,12 +274,14 @@ fn client_text(error: &ClientError) -> String {
             format!("{}\nThe cluster has had no master for {waited} s.", client_text(last))
         }
         ClientError::GaveUp { last, waited, message } if last.no_master().is_some() => {
-            let (waited, why) = (waited.as_secs(), last.no_master().unwrap_or_default());
+            let waited = waited.as_secs();
+            let why = last.no_master().unwrap_or_default();
             let details = format!("No master was reachable for {waited} s: {why}");
             timeout(*message == SubmitJobs::WIRE_NAME, &details)
         }
         ClientError::GaveUp { last, waited, message } => {
-            let (waited, last) = (waited.as_secs(), ErrorChain(last.as_ref()));
+            let waited = waited.as_secs();
+            let last = ErrorChain(last.as_ref());
             let details = format!("{message} for {waited} s: {last}");
             timeout(*message == SubmitJobs::WIRE_NAME, &details)
         }

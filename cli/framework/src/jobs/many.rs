@@ -71,7 +71,8 @@ pub async fn run_quietly(
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
-    let (client, mut ends) = (ctx.client().await?, Vec::new());
+    let client = ctx.client().await?;
+    let mut ends = Vec::new();
     for answer in client.submit(jobs).await? {
         ends.push(match answer {
             Ok(job) => follow(ctx, &client, (job, Place::ALONE), true).await?.into_result(),

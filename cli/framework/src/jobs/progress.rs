@@ -121,9 +121,11 @@ pub async fn follow(
     let mut watch = client.watch(job);
     let mut notices = Notices::default();
     let mut status_line = StatusLine::begin(ctx, quiet);
-    let (mut status, mut waits_for) = (None, None);
+    let mut status = None;
+    let mut waits_for = None;
     let mut log = Vec::new();
-    let (mut wait, begun) = (NOTICE_AFTER, tokio::time::Instant::now());
+    let mut wait = NOTICE_AFTER;
+    let begun = tokio::time::Instant::now();
     loop {
         let mut next = std::pin::pin!(watch.next(wait));
         let change = loop {

@@ -32,7 +32,8 @@ pub fn shape(table: &mut Table, columns: &[String]) {
     let columns = columns.iter().map(|text| Typed::of(text));
     for (index, (column, field)) in columns.zip(&mut table.fields).enumerate() {
         if let Some(key) = column.tag_key() {
-            (field.name, field.title) = (column.field.to_owned(), key.to_owned());
+            field.name = column.field.to_owned();
+            field.title = key.to_owned();
             field.kind = FieldKind::Text;
             for cell in table.rows.iter_mut().filter_map(|row| row.get_mut(index)) {
                 if let Cell::Value(Value::Array(tags)) = cell {

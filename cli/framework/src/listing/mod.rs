@@ -52,7 +52,8 @@ pub async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<(), Com
     if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED) {
         fields.push(ARCHIVED.to_owned());
     }
-    let (shown, fields) = (&fields, columns::asked(&fields));
+    let shown = &fields;
+    let fields = columns::asked(&fields);
     let asked = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
     let mut table = ctx.client().await?.table(&asked).await?;
     columns::shape(&mut table, shown);

@@ -98,7 +98,8 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
 pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
     let (index, pairs) = parse_named_key_values(text)?;
     let unknown = |_| ParseError::new("disk index", &index, "a number from 0 to 15");
-    let (index, mut values) = (index.parse().map_err(unknown)?, RecreatedValues::default());
+    let index = index.parse().map_err(unknown)?;
+    let mut values = RecreatedValues::default();
     for (key, value) in pairs {
         match (key.as_str(), value) {
             ("size", KeyValue::Text(value)) => values.size = Some(disk_size(&value)?),
@@ -267,7 +268,9 @@ mod tests {
 
     #[test]
     fn disks_are_put_in_order_without_gaps() {
-        let (zero, one, two) = (disk("0:size=4"), disk("1:size=8"), disk("2:size=12"));
+        let zero = disk("0:size=4");
+        let one = disk("1:size=8");
+        let two = disk("2:size=12");
         let sizes = |disks: &[DiskOption]| {
             collect_disks(DiskTemplate::File, None, disks)
                 .map(|disks| disks.iter().map(|d| d.size.0).collect::<Vec<_>>())

@@ -51,7 +51,8 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
 
 /// The values of an interface. Words such as `none` are kept: they remove what one has.
 pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
-    let (mut request, mut how) = (NicRequest::default(), NicOverrides::default());
+    let mut request = NicRequest::default();
+    let mut how = NicOverrides::default();
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
             return Err(ParseError::new(what, &key, "of the form key=value"));

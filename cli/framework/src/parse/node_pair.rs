@@ -46,7 +46,8 @@ mod tests {
     // covers: C205
     #[test]
     fn a_colon_stands_before_the_secondary() {
-        let (one, two) = ("node1.example".to_owned(), "node2".to_owned());
+        let one = "node1.example".to_owned();
+        let two = "node2".to_owned();
         assert_eq!(read("node1.example"), Some((one.clone(), None)));
         assert_eq!(read("node1.example:node2"), Some((one, Some(two))));
     }

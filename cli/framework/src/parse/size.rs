@@ -88,8 +88,10 @@ pub fn format_size(size: MiB, unit: Unit) -> String {
 /// With one digit behind the point. What is exactly between two is rounded to the even one, as
 /// Python does for Ganeti: 256 MiB are 0.2 GiB, 768 MiB are 0.8 GiB.
 fn tenths(mib: u64, per_unit: u64) -> String {
-    let (scaled, unit) = (u128::from(mib) * 10, u128::from(per_unit));
-    let (down, twice_rest) = (scaled / unit, scaled % unit * 2);
+    let scaled = u128::from(mib) * 10;
+    let unit = u128::from(per_unit);
+    let down = scaled / unit;
+    let twice_rest = scaled % unit * 2;
     let up = twice_rest > unit || (twice_rest == unit && down % 2 == 1);
     let tenths = down + u128::from(up);
     format!("{}.{}", tenths / 10, tenths % 10)

@@ -233,8 +233,8 @@ impl Stage {
 
     /// Fake guests migrate and fake disks replicate only within one directory.
     fn share_fakes(&self, node: usize) -> std::io::Result<()> {
-        let (own, shared) =
-            (StateDir::new(self.state_dir(node)).fake(), self.directory.join("fake"));
+        let own = StateDir::new(self.state_dir(node)).fake();
+        let shared = self.directory.join("fake");
         std::fs::create_dir_all(&shared)?;
         if own.exists() { Ok(()) } else { std::os::unix::fs::symlink(shared, own) }
     }

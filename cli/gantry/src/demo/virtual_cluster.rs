@@ -76,7 +76,8 @@ fn prelude(stage: &Stage) -> Result<String, DaemonError> {
             DaemonError::Input(format!("the path {path} may only have letters, digits and /._-"))
         })
     };
-    let (gantry, dir) = (plain(stage.program())?, plain(stage.directory())?);
+    let gantry = plain(stage.program())?;
+    let dir = plain(stage.directory())?;
     Ok(format!("#!/bin/sh\ngantry={gantry} dir={dir}\n{PRELUDE}"))
 }
 

@@ -104,7 +104,8 @@ async fn read(
 ) -> Result<Reading, gantry_client::ClientError> {
     let asked = Instant::now();
     let said = client.links(node).await?;
-    let (took, here) = (asked.elapsed(), (subject.clock)());
+    let took = asked.elapsed();
+    let here = (subject.clock)();
     let there = Duration::from_micros(said.now.0);
     Ok(Reading { master: name.to_owned(), there, here, took })
 }

@@ -188,7 +188,8 @@ pub(super) fn allowed_paths(subject: &Subject) -> Finding {
     let Some(node) = &subject.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
-    let (dir, list) = (&node.file_storage_dir, subject.state_dir.storage_paths());
+    let dir = &node.file_storage_dir;
+    let list = subject.state_dir.storage_paths();
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
         Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", show(&list))),
         Err(error) => {

@@ -45,11 +45,13 @@ impl Subject {
     pub(crate) fn here(state_dir: StateDir, clock: fn() -> Duration) -> Self {
         // A damaged file is found by a check of its own.
         let node = state_dir.load_node().ok().flatten();
-        let (root, runner) = ("/".into(), Arc::new(RealRunner));
+        let root = "/".into();
+        let runner = Arc::new(RealRunner);
         let kvm_trial: KvmTrial = |subject| {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
-            let (runner, program) = (subject.runner.clone(), Path::new(programs::QEMU));
+            let runner = subject.runner.clone();
+            let program = Path::new(programs::QEMU);
             Box::pin(async move { try_kvm(&*runner, program, &scratch).await })
         };
         Self { root, runner, state_dir, node, clock, kvm_trial }

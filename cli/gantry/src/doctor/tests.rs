@@ -10,7 +10,8 @@ const CLOCK: &str = "/usr/bin/timedatectl show --property=NTPSynchronized --valu
 
 fn subject(root: &Path, script: ScriptedRunner) -> Subject {
     let state_dir = StateDir::new(root.join("state"));
-    let (root, runner) = (root.to_owned(), Arc::new(script));
+    let root = root.to_owned();
+    let runner = Arc::new(script);
     let kvm_trial: KvmTrial = |_| std::future::ready(Ok(())).boxed();
     Subject {
         root,

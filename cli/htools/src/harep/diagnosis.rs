@@ -98,7 +98,9 @@ mod tests {
             (Rbd, Offline, None, None, "failover FAILOVER"),
         ];
         for (template, primary, secondary, disk_health, expected) in cases {
-            let (name, should_run, can_reinstall) = ("web1", true, true);
+            let name = "web1";
+            let should_run = true;
+            let can_reinstall = true;
             let it = Patient {
                 name,
                 template,

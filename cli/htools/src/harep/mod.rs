@@ -114,7 +114,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let marks = marks(&client).await?;
     let instances: Vec<InstanceCondition> = client.list(&[]).await?;
     let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks };
-    let (mut of_groups, mut counts, mut states) = (BTreeMap::new(), BTreeMap::new(), json!({}));
+    let mut of_groups = BTreeMap::new();
+    let mut counts = BTreeMap::new();
+    let mut states = json!({});
     run.end_suspensions(("cluster", None), &of_cluster).await?;
     for group in groups {
         run.end_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags).await?;
@@ -199,7 +201,8 @@ impl Run<'_, '_> {
             last => last,
         };
         let Some((kind, ops)) = self.needs(instance) else { return Ok(HEALTHY) };
-        let (word, id) = (kind.as_str(), uuid::Uuid::new_v4().to_string());
+        let word = kind.as_str();
+        let id = uuid::Uuid::new_v4().to_string();
         let mut repair =
             Repair { kind, id, at_s: self.now_s, stage: Stage::Pending, jobs: Vec::new() };
         match policy {
@@ -327,7 +330,8 @@ impl Run<'_, '_> {
         }
         // The node may be back, or another run may have been faster, when the job gets its turn.
         if let Some(first) = job.first_mut().filter(|_| kind != Kind::FixStorage) {
-            let (instance, offline) = (name.parse().map_err(refusal)?, kind != Kind::Migrate);
+            let instance = name.parse().map_err(refusal)?;
+            let offline = kind != Kind::Migrate;
             first.common.expected.push(Expected::PrimaryOut { instance, offline });
         }
         if self.args.job_delay > 0.0 {
@@ -340,7 +344,8 @@ impl Run<'_, '_> {
     fn request(&self, op: &Value) -> Result<OpRequest, CommandError> {
         let op = OpRequest::from_ganeti(op).map_err(refusal)?;
         let mut request = self.ctx.request(op, &OpOptions::default());
-        let (source, text) = ("harep".to_owned(), "automatic repair".to_owned());
+        let source = "harep".to_owned();
+        let text = "automatic repair".to_owned();
         request.common.reason.push(Reason { source, text, at_ns: self.now_s * 1_000_000_000 });
         Ok(request)
     }

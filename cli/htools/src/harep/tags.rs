@@ -95,12 +95,14 @@ impl Repair {
             _ => return None,
         };
         let jobs = jobs.split('+').filter(|job| !job.is_empty()).map(|job| job.parse().ok());
-        let (kind, at_s) = (Kind::from_word(kind)?, at.parse().ok()?);
+        let kind = Kind::from_word(kind)?;
+        let at_s = at.parse().ok()?;
         Some(Self { kind, id: id.to_owned(), at_s, stage, jobs: jobs.collect::<Option<_>>()? })
     }
 
     pub(super) fn tag(&self) -> String {
-        let (Self { id, at_s, .. }, kind) = (self, self.kind.as_str());
+        let Self { id, at_s, .. } = self;
+        let kind = self.kind.as_str();
         let jobs = Vec::from_iter(self.jobs.iter().map(ToString::to_string)).join("+");
         match RESULTS.into_iter().find(|it| it.0 == self.stage) {
             Some((_, result)) => format!("{PREFIX}result:{kind}:{id}:{at_s}:{result}:{jobs}"),
@@ -176,7 +178,8 @@ mod tests {
     #[test]
     fn a_failure_outweighs_a_pending_repair_and_that_a_success() {
         let failure = "result:failover:a:5:failure:3+4";
-        let (pending, success) = ("pending:migrate:b:6:7", "result:migrate:c:9:success:8");
+        let pending = "pending:migrate:b:6:7";
+        let success = "result:migrate:c:9:success:8";
         let cases = [
             (format!("{success} {pending} result:migrate:d:7:failure:9 {failure}"), failure),
             (format!("{success} {pending}"), pending),

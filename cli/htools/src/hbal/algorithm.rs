@@ -114,7 +114,8 @@ impl AlgorithmArgs {
         let lines = Lines::new(cluster, chosen);
         if self.algorithm == Algorithm::Hbal {
             let mut steepest = Steepest::new(cluster, start.layout.clone(), &chosen.nodes, options);
-            let (mut steps, mut is_cut) = (Vec::new(), false);
+            let mut steps = Vec::new();
+            let mut is_cut = false;
             while let Some(step) = steepest.step() {
                 steps.push(step);
                 if shows {
@@ -154,8 +155,9 @@ impl AlgorithmArgs {
             seed: self.seed,
         };
         let watched = Arc::new(Watched::default());
-        let (cluster, layout, nodes) =
-            (Arc::clone(cluster), start.layout.clone(), chosen.nodes.clone());
+        let cluster = Arc::clone(cluster);
+        let layout = start.layout.clone();
+        let nodes = chosen.nodes.clone();
         let watcher = Arc::clone(&watched);
         let mut search = tokio::task::spawn_blocking(move || {
             let plan = plan(&cluster, &layout, &nodes, &options, &*watcher);

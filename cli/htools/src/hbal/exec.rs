@@ -104,7 +104,8 @@ async fn refused(
     steps: &[Step],
 ) -> Result<Vec<(InstanceIdx, Fault)>, CommandError> {
     let client = ctx.client().await?;
-    let (mut seen, mut refused) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut refused = Vec::new();
     for step in steps.iter().filter(|step| seen.insert(step.instance)) {
         let first = opcodes(cluster, step)?.into_iter().take(1);
         let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
@@ -165,7 +166,8 @@ mod tests {
         let restarts: Vec<bool> = cluster
             .instances()
             .map(|instance| {
-                let (from, how) = (layout.place(instance), Move::FailoverToAny(target));
+                let from = layout.place(instance);
+                let how = Move::FailoverToAny(target);
                 let step = Step { instance, how, from, to: from, score: 0.0 };
                 let ops = opcodes(&cluster, &step).expect("valid names");
                 let [OpCode::InstanceMigrate(op)] = ops.as_slice() else { panic!("{ops:?}") };

@@ -172,7 +172,8 @@ fn say_what_was_read(
             ctx.warn("These instances will not be moved.")?;
         }
     }
-    let (n_nodes, n_instances) = (description.nodes.len(), description.instances.len());
+    let n_nodes = description.nodes.len();
+    let n_instances = description.instances.len();
     say(ctx, &format!("Loaded {n_nodes} nodes, {n_instances} instances"))?;
     let suffix = cluster.common_suffix();
     if !suffix.is_empty() && verbosity > 1 {
@@ -244,12 +245,14 @@ fn check_group(
     options: &BalanceOptions,
     verbosity: i32,
 ) -> Result<(), CommandError> {
-    let (n_nodes, n_instances) = (chosen.nodes.len(), chosen.instances.len());
+    let n_nodes = chosen.nodes.len();
+    let n_instances = chosen.instances.len();
     say(ctx, &format!("Group size {n_nodes} nodes, {n_instances} instances"))?;
     say(ctx, &format!("Selected node group: {}", chosen.name))?;
     let (bad_nodes, bad_instances) = cluster.failing_n1(layout, &chosen.nodes);
     if verbosity >= 1 {
-        let (n_nodes, n_instances) = (bad_nodes.len(), bad_instances.len());
+        let n_nodes = bad_nodes.len();
+        let n_instances = bad_instances.len();
         say(
             ctx,
             &format!("Initial check done: {n_nodes} bad nodes, {n_instances} bad instances."),
@@ -299,7 +302,8 @@ async fn balance(
     let fields = args.print_nodes.as_deref();
     show_nodes(ctx, fields, "Initial cluster", &cluster, &layout, nodes)?;
     let balance = Balance::new(&cluster, &layout, nodes);
-    let (score, optimum) = (balance.score(), n1_optimum(&cluster, &layout, nodes));
+    let score = balance.score();
+    let optimum = n1_optimum(&cluster, &layout, nodes);
     if args.verbosity.level() > 2 {
         let metrics = metrics(&balance);
         show(ctx, &format!("Initial coefficients: overall {}\n{metrics}", fixed(score, 8)))?;

@@ -54,8 +54,10 @@ fn search(description: Description, group: &str) -> Result<Value, CommandError> 
     let preparation = Preparation { kvm_node_memory_mib: 0, ..Preparation::default() };
     let cluster = Cluster::new(description, &preparation).map_err(error)?;
     let nodes = cluster.description.group_named(group).map(|it| cluster.nodes_of(it));
-    let (nodes, layout) = (nodes.unwrap_or_default(), Layout::reported(&cluster, Rules::default()));
-    let (mut initial, mut steps) = (0.0, Vec::new());
+    let nodes = nodes.unwrap_or_default();
+    let layout = Layout::reported(&cluster, Rules::default());
+    let mut initial = 0.0;
+    let mut steps = Vec::new();
     if !nodes.is_empty() && cluster.instances().len() > 0 {
         initial = Balance::new(&cluster, &layout, &nodes).score();
         let until = Until(Instant::now() + SEARCH_TIME);

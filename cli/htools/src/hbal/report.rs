@@ -55,8 +55,10 @@ impl Lines {
         };
         let name = short(&cluster.description.instance(step.instance).name);
         let (how, _) = move_text(cluster, step, &name, &self.suffix);
-        let (from, to) = (place(step.from), place(step.to));
-        let (score, Self { instance_width, place_width, .. }) = (fixed(step.score, 8), self);
+        let from = place(step.from);
+        let to = place(step.to);
+        let score = fixed(step.score, 8);
+        let Self { instance_width, place_width, .. } = self;
         format!(
             "  {number:>3}. {name:<instance_width$} {from:<place_width$} => {to:<place_width$} \
              {score:>12} a={how}"
@@ -74,10 +76,12 @@ pub(super) fn report(
     solution: &Solution,
 ) -> Result<Vec<Vec<Job>>, CommandError> {
     let Chosen { nodes, instances, .. } = chosen;
-    let (steps, layout) = (&solution.steps, &solution.layout);
+    let steps = &solution.steps;
+    let layout = &solution.layout;
     let verbosity = args.verbosity.level();
     let end = Balance::new(cluster, layout, nodes);
-    let (from, to) = (fixed(start.score, 8), fixed(end.score(), 8));
+    let from = fixed(start.score, 8);
+    let to = fixed(end.score(), 8);
     match (steps.is_empty(), verbosity > 2) {
         (true, _) => say(ctx, "No solution found")?,
         (false, true) => {
@@ -104,7 +108,8 @@ pub(super) fn report(
         let balanced = cluster.describe(layout, Some(nodes));
         save(ctx, args.save.as_deref(), ("balanced", "after balancing"), &balanced)?;
     }
-    let (from, to) = (fixed(start.score, 2), fixed(end.score(), 2));
+    let from = fixed(start.score, 2);
+    let to = fixed(end.score(), 2);
     let title = format!("{}: score {from} to {to}", chosen.name);
     let states = [("before", &start.layout), ("after", layout)];
     let picture = Picture { title: &title, cluster, nodes, states: &states, steps };
@@ -124,8 +129,10 @@ fn say_cost(
         return Ok(());
     };
     let cost = Cost::of_all(cluster, &solution.steps);
-    let (copied, migrated) = (gib(cost.copied_mib), gib(cost.migrated_mib));
-    let (n_sets, time) = (schedule.sets.len(), about(schedule.duration));
+    let copied = gib(cost.copied_mib);
+    let migrated = gib(cost.migrated_mib);
+    let n_sets = schedule.sets.len();
+    let time = about(schedule.duration);
     say(
         ctx,
         &format!(

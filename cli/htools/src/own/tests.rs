@@ -13,7 +13,8 @@ use uuid::Uuid;
 use super::*;
 
 fn info() -> ClusterInfo {
-    let (at, group) = (Timestamp(1), GroupUuid(Uuid::from_u128(9)));
+    let at = Timestamp(1);
+    let group = GroupUuid(Uuid::from_u128(9));
     let name = NodeName::new("n1").expect("valid");
     let cluster = ClusterName::new("c").expect("valid");
     ClusterInfo {

@@ -108,7 +108,8 @@ impl KvmHypervisor {
         bytes: u64,
     ) -> Result<(), HvError> {
         use std::os::unix::fs::OpenOptionsExt;
-        let (dir, own) = (self.dir(guest.instance()), path.to_owned());
+        let dir = self.dir(guest.instance());
+        let own = path.to_owned();
         let create = move |_: &RunDir| {
             let file = std::fs::File::options()
                 .write(true)
@@ -124,7 +125,8 @@ impl KvmHypervisor {
             cache: Some(CacheOptions { direct: false, no_flush: true }),
             ..Blockdev::file(path).named(name)
         };
-        let (opened, own) = (self.open_image(guest, image).await, path.to_owned());
+        let opened = self.open_image(guest, image).await;
+        let own = path.to_owned();
         let remove = move |_: &RunDir| std::fs::remove_file(&own).map_err(io_error("remove", &own));
         opened.and(self.on_disk(&dir, remove).await)
     }

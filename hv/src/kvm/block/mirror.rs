@@ -104,7 +104,9 @@ pub(crate) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvEr
 
 async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     let gone = || failure("the guest's disks are not being copied any more");
-    let (record, mut sum, mut are_current) = (guest.record(), Progress::default(), true);
+    let record = guest.record();
+    let mut sum = Progress::default();
+    let mut are_current = true;
     for id in record.work.copies.values() {
         let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
         if job.status == JobStatus::Concluded {
@@ -131,7 +133,8 @@ async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
 
 /// Waits until the copies of a paused guest have all its writes, and are flushed.
 pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
-    let (begun, mut is_flushed) = (Instant::now(), false);
+    let begun = Instant::now();
+    let mut is_flushed = false;
     while begun.elapsed() < END_TIME_MAX {
         if progress(guest).await?.is_some() || are_behind(guest).await? {
             is_flushed = false;
@@ -199,7 +202,8 @@ async fn begin_one(
     guest: &Attached,
     copy: &DiskCopy<'_>,
 ) -> Result<(), HvError> {
-    let (from, to) = (node_of(&guest.record(), copy.from)?, copy_node(copy.id));
+    let from = node_of(&guest.record(), copy.from)?;
+    let to = copy_node(copy.id);
     // An earlier attempt may have got this far.
     close_image(guest, &to).await?;
     let image = image(guest, copy).await?.named(&to);
@@ -270,7 +274,8 @@ impl KvmHypervisor {
         from: DiskUuid,
         to: &Volume,
     ) -> Result<(), HvError> {
-        let (old, new) = (node_of(&guest.record(), from)?, copy_node(to.uuid.0));
+        let old = node_of(&guest.record(), from)?;
+        let new = copy_node(to.uuid.0);
         let said = end_job(guest, &new, JobComplete { id: &new }).await?;
         // An earlier attempt may have completed the job, so only the device tells.
         if !is_in_use(guest, &new).await? {

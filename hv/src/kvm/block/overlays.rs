@@ -45,7 +45,8 @@ impl KvmHypervisor {
     /// The socket as the daemon and as QEMU see it. QEMU connects again by this name, so it has to
     /// be in its jail.
     fn socket(&self, guest: &Attached, disk: DiskUuid) -> Result<[PathBuf; 2], HvError> {
-        let (record, instance) = (guest.record(), guest.instance());
+        let record = guest.record();
+        let instance = guest.instance();
         let place = placed_disks(&record.spec).find(|(_, it)| it.uuid == disk);
         let name = place.ok_or(HvError::NoSuchDisk { instance, disk })?.0.to_string();
         let own = self.dir(instance).jail().join(&name);
@@ -59,7 +60,8 @@ impl KvmHypervisor {
         disk: DiskUuid,
         scratch: &Path,
     ) -> Result<(), HvError> {
-        let (own, [top, file, lent]) = (node_of(&guest.record(), disk)?, layers(disk));
+        let own = node_of(&guest.record(), disk)?;
+        let [top, file, lent] = layers(disk);
         if is_in_use(guest, &top).await? {
             return Ok(());
         }
@@ -96,7 +98,8 @@ async fn close_layers(guest: &Attached, disk: DiskUuid) -> Result<(), HvError> {
 }
 
 async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvError> {
-    let (own, [top, ..]) = (node_of(&guest.record(), disk)?, layers(disk));
+    let own = node_of(&guest.record(), disk)?;
+    let [top, ..] = layers(disk);
     let name = node("merge", disk);
     let said = match job(guest, &name).await? {
         None if is_in_use(guest, &own).await? => None,
@@ -132,7 +135,8 @@ async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvE
 impl Overlays for KvmHypervisor {
     fn listen(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, UnixListener> {
         Box::pin(self.on_guest(instance, async move |guest| {
-            let ([path, _], user) = (self.socket(guest, disk)?, guest.record().isolation.user());
+            let [path, _] = self.socket(guest, disk)?;
+            let user = guest.record().isolation.user();
             let listen = move |dir: &RunDir| {
                 let bind = || {
                     std::fs::create_dir_all(dir.jail())?;

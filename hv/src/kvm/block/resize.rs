@@ -33,7 +33,8 @@ async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvErr
         // The flash memory has a fixed size.
         return Ok(());
     }
-    let (instance, disk) = (disk.instance, disk.uuid);
+    let instance = disk.instance;
+    let disk = disk.uuid;
     let node = node_of(&guest.record(), disk)?;
     let nodes = guest.block_nodes().await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {

@@ -36,7 +36,8 @@ pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
 
 /// The address of an interface with its prefix, and its gateway. Only a network knows them.
 fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
-    let (ip, network) = (nic.ip?, spec.networks.get(&nic.network?)?);
+    let ip = nic.ip?;
+    let network = spec.networks.get(&nic.network?)?;
     let family = if ip.is_ipv6() { "6" } else { "" };
     let (_, prefix) = network.get(&format!("NETWORK_SUBNET{family}"))?.split_once('/')?;
     Some((format!("{ip}/{prefix}"), network.get(&format!("NETWORK_GATEWAY{family}")).cloned()))

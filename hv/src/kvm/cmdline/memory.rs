@@ -51,7 +51,8 @@ fn size(plan: &LaunchPlan<'_>) -> String {
         true => format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8)),
         false => format!("{mebibytes}M"),
     };
-    let (base, most) = (base(spec), u64::from(params.max_memory));
+    let base = base(spec);
+    let most = u64::from(params.max_memory);
     match most > base {
         true => format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most)),
         false => format!("size={}", text(base)),
@@ -72,7 +73,8 @@ fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> M
 /// The memory and the device of a module. Modules go to the NUMA nodes in turn.
 pub(crate) fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBackend, Properties) {
     let nodes = host_nodes(params);
-    let (id, node) = (format!("dimm{index}"), index % nodes.len().max(1));
+    let id = format!("dimm{index}");
+    let node = index % nodes.len().max(1);
     let memdev = format!("ram-{id}");
     let backend = backend(params, &memdev, size, nodes.get(node).copied());
     let device = [
@@ -94,13 +96,15 @@ pub(crate) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Comman
         // Otherwise a node that runs out of huge pages would kill the guest when it touches one.
         command = command.args(["-mem-path", &params.mem_path, "-mem-prealloc"]);
     }
-    let (n_nodes, n_cpus) = (nodes.len() as u64, u64::from(cpu::most(spec, params)));
+    let n_nodes = nodes.len() as u64;
+    let n_cpus = u64::from(cpu::most(spec, params));
     for (index, host_node) in (0..).zip(nodes) {
         // In whole huge pages; the last node has the rest.
         let start = |index| {
             if index == n_nodes { base(spec) } else { base(spec) / n_nodes / 2 * 2 * index }
         };
-        let (id, size) = (format!("ram{index}"), MiB(start(index + 1) - start(index)));
+        let id = format!("ram{index}");
+        let size = MiB(start(index + 1) - start(index));
         let [first, end] = [index, index + 1].map(|index| (n_cpus * index).div_ceil(n_nodes));
         let cpus = if first < end { format!(",cpus={first}-{}", end - 1) } else { String::new() };
         command = command

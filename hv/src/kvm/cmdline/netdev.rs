@@ -135,7 +135,8 @@ pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
 
 /// An interface as `-device` takes it.
 pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
-    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let id = device_id("nic", &nic.uuid.to_string());
+    let queues = n_queues(params);
     let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
     if queues > 1 && matches!(cable, Cable::Tap { .. }) {
         // Two for each queue, one for the configuration, one for control.
@@ -155,7 +156,8 @@ pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: u
 
 /// What it is connected to, as `-netdev` takes it.
 pub(crate) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) -> String {
-    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let id = device_id("nic", &nic.uuid.to_string());
+    let queues = n_queues(params);
     let vhost = match cable {
         // A hub with nothing else on it: a cable that leads nowhere.
         Cable::Nowhere => return format!("hubport,id=net-{id},hubid={place}"),

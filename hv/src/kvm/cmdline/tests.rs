@@ -76,7 +76,9 @@ fn line_of(spec: &GuestSpec) -> String {
     let cables: Vec<Cable> = spec.nics.iter().map(|_| Cable::Nowhere).collect();
     let at = wanted(params, spec.name.as_str(), spec.network_port).expect("accepted");
     let Wanted::Known(display) = at else { panic!("an interface is looked up") };
-    let (disks, cables, display) = (&disks, &cables, &display);
+    let disks = &disks;
+    let cables = &cables;
+    let display = &display;
     command(&LaunchPlan { spec, params, disks, cables, display, dir: &dir, accelerator }).line()
 }
 
@@ -254,7 +256,9 @@ fn a_display_is_on_the_port_of_the_guest_with_a_card_and_a_tablet() {
     has(&line, &["-vnc 127.0.0.1:5102 ", "-vga std", "-usb -device usb-tablet"]);
     let line = line_with(|p| {
         p.vnc_bind_address = "::1".into();
-        (p.vnc_tls, p.vnc_x509_path, p.vnc_x509_verify) = (true, "/x5,09".into(), true);
+        p.vnc_tls = true;
+        p.vnc_x509_path = "/x5,09".into();
+        p.vnc_x509_verify = true;
         p.vnc_password_file = "/p".into();
         p.vga = Some(GraphicsCard::Qxl);
         p.keymap = "de".into();
@@ -332,11 +336,17 @@ fn the_medium_to_boot_from_comes_first() {
 #[test]
 fn other_parameters_become_the_options_that_they_name() {
     let line = line_with(|p| {
-        (p.cpu_type, p.cpu_sockets, p.cpu_cores, p.cpu_threads) = ("host,+vmx".into(), 1, 2, 1);
-        (p.mem_path, p.use_localtime, p.use_guest_agent) = ("/huge".into(), true, true);
+        p.cpu_type = "host,+vmx".into();
+        p.cpu_sockets = 1;
+        p.cpu_cores = 2;
+        p.cpu_threads = 1;
+        p.mem_path = "/huge".into();
+        p.use_localtime = true;
+        p.use_guest_agent = true;
         p.reboot_behavior = RebootBehavior::Exit;
         p.soundhw = "hda".into();
-        (p.usb_devices, p.kvm_extra) = ("host:1d6b:0002".into(), "-a 'b c'".into());
+        p.usb_devices = "host:1d6b:0002".into();
+        p.kvm_extra = "-a 'b c'".into();
         p.security_model = SecurityModel::None;
     });
     has(
@@ -365,8 +375,11 @@ fn taps_have_queues_and_headers_as_the_parameters_say() {
     let cables = [Cable::Tap { vhost: true }];
     let line = |spec: &GuestSpec| {
         let params = kvm_params(spec).expect("kvm");
-        let (display, accelerator) = (&Display::None, Accelerator::Tcg);
-        let (disks, cables, dir) = (&[], &cables, &dir);
+        let display = &Display::None;
+        let accelerator = Accelerator::Tcg;
+        let disks = &[];
+        let cables = &cables;
+        let dir = &dir;
         command(&LaunchPlan { spec, params, disks, cables, display, dir, accelerator }).line()
     };
     has(

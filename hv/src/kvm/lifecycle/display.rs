@@ -80,7 +80,8 @@ impl KvmHypervisor {
             Wanted::Known(Display::None) => Ok(Display::Socket(self.dir(spec.instance).display())),
             Wanted::Known(display) => Ok(display),
             Wanted::Interface(interface, port) => {
-                let (field, version) = (server(params).1, params.spice_ip_version);
+                let field = server(params).1;
+                let version = params.spice_ip_version;
                 Ok(Display::Tcp(self.taps().address_of(field, interface, version).await?, port))
             }
         }
@@ -92,7 +93,8 @@ impl KvmHypervisor {
         guest: &Attached,
         params: &KvmParams,
     ) -> Result<(), HvError> {
-        let (protocol, params) = (server(params).0, params.clone());
+        let protocol = server(params).0;
+        let params = params.clone();
         let read = run_blocking(&*self.config.blocking, move || display_password(&params));
         let password = read.await.map_err(|source| HvError::NoThread { source })??;
         let Some(password) = password else { return Ok(()) };

@@ -71,10 +71,11 @@ fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> 
 
 /// Refuses what QEMU cannot do, or what would leave a machine that no other node can build.
 fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
-    let (spec, isolation) = (&record.spec, record.isolation);
+    let spec = &record.spec;
+    let isolation = record.isolation;
     let params = kvm_params(spec)?;
-    let (is_disk, on_pci) =
-        (matches!(device, DeviceId::Disk(_)), slot_of(params, device, 0).is_some());
+    let is_disk = matches!(device, DeviceId::Disk(_));
+    let on_pci = slot_of(params, device, 0).is_some();
     let why = match () {
         () if is_disk && params.disk_type == DiskType::Ide => "with disk_type=ide",
         () if !is_disk && params.nic_type == NicType::Ne2kIsa => "with nic_type=ne2k_isa",
@@ -117,7 +118,8 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
 /// The guest with one more device, and the place of that.
 fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
     let spec = &record.spec;
-    let (id, mut after) = (id_of(new), with_fixed_places(spec));
+    let id = id_of(new);
+    let mut after = with_fixed_places(spec);
     check_possible(record, id)?;
     let place = free_place(spec, kvm_params(spec)?, id);
     let place = place.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
@@ -181,7 +183,8 @@ impl KvmHypervisor {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let guest = self.current(&self.dir(instance), &mut slot).await?;
-        let (guest, id) = (guest.ok_or(HvError::NotRunning { instance })?, id_of(&new));
+        let guest = guest.ok_or(HvError::NotRunning { instance })?;
+        let id = id_of(&new);
         // The firmware's disks are no devices, and the guest must never get them as such.
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
@@ -257,7 +260,8 @@ impl KvmHypervisor {
             if matches!(device, DeviceId::Disk(_)) {
                 self.close_views(guest).await?;
             }
-            let (name, spec) = (name_of(guest, device), &guest.record().spec);
+            let name = name_of(guest, device);
+            let spec = &guest.record().spec;
             let params = kvm_params(spec)?;
             if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {
                 return Err(HvError::NoHotplug {
@@ -327,7 +331,8 @@ impl Hotplug for KvmHypervisor {
             let mut slot = slot.lock().await;
             let guest = self.current(&self.dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
-            let (present, record) = (present(guest).await?, guest.record());
+            let present = present(guest).await?;
+            let record = guest.record();
             let known = placed(&record.spec).map(|(device, _)| device);
             let plugged = known.filter(|device| present.contains(&name_of(guest, *device)));
             let firmware = record.spec.disks.iter().filter(|disk| disk.firmware.is_some());

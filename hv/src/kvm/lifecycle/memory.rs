@@ -50,8 +50,8 @@ pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError>
 
 /// The guest with one more module.
 fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
-    let (most, more) =
-        (MiB(kvm_params(spec)?.max_memory.into()), total.0.saturating_sub(spec.memory.0));
+    let most = MiB(kvm_params(spec)?.max_memory.into());
+    let more = total.0.saturating_sub(spec.memory.0);
     let why = match () {
         () if more == 0 => format!("to {total}: the guest has {}", spec.memory),
         () if total > most => format!("to {total}: the guest was started with max_memory {most}"),
@@ -123,7 +123,8 @@ impl KvmHypervisor {
             Ok((if before == wanted { has } else { before }, has))
         };
         let (before, mut has) = self.on_guest(instance, ask).await?;
-        let (begun, mut moved_at) = (Instant::now(), Instant::now());
+        let begun = Instant::now();
+        let mut moved_at = Instant::now();
         while has != wanted {
             if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
                 // Otherwise the guest could still change its size after the job has failed.
@@ -137,7 +138,8 @@ impl KvmHypervisor {
             tokio::time::sleep(LOOK_PAUSE).await;
             let now = self.on_guest(instance, used).await?;
             if now != has {
-                (has, moved_at) = (now, Instant::now());
+                has = now;
+                moved_at = Instant::now();
             }
         }
         Ok(())

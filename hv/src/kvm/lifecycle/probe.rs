@@ -146,7 +146,9 @@ async fn boot_under_kvm(
     cpu_level: u8,
     scratch: &Path,
 ) -> Result<(), TrialError> {
-    let (disk, serial, log) = (scratch.join("disk"), scratch.join("serial"), scratch.join("log"));
+    let disk = scratch.join("disk");
+    let serial = scratch.join("serial");
+    let log = scratch.join("log");
     make_disk(scratch, &disk).map_err(unavailable)?;
     let option = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
     let output = format!("file:{}", option(&serial));
@@ -229,9 +231,11 @@ pub(crate) struct Program(PathBuf);
 impl Program {
     /// The one that a guest's `kvm_path` names.
     pub(crate) fn named(path: &str, allowed: &PathList) -> Result<Self, HvError> {
-        let (program, listed) = (PathBuf::from(path), programs_in(allowed)?);
+        let program = PathBuf::from(path);
+        let listed = programs_in(allowed)?;
         if !listed.contains(&program) {
-            let (file, listed) = (allowed.file().display(), gantry_host::listed(&listed));
+            let file = allowed.file().display();
+            let listed = gantry_host::listed(&listed);
             let accepted = format!("a program allowed by the node's {file}: {listed}");
             return Err(invalid("kvm_path", path, &accepted));
         }

@@ -51,7 +51,8 @@ impl KvmHypervisor {
         self.refuse_stale(&dir, spec).await?;
         let mut record = GuestRecord { paused, ..prepared.record(spec) };
         if kvm_params(spec)?.has_uefi() {
-            let (spec, disks) = (spec.clone(), prepared.disks.clone());
+            let spec = spec.clone();
+            let disks = prepared.disks.clone();
             let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
             record.notes.extend(self.on_disk(&dir, prepare).await?);
         }
@@ -74,7 +75,8 @@ impl KvmHypervisor {
     ) -> Result<Prepared, HvError> {
         let ready = self.ready(spec).await?;
         // Before anything happens: a guest must not run as anybody else.
-        let (dir, params) = (self.dir(spec.instance), kvm_params(spec)?);
+        let dir = self.dir(spec.instance);
+        let params = kvm_params(spec)?;
         let has_own_network = ready.planned.cables.contains(&Cable::User);
         let run_as =
             self.run_as(&dir, spec, params, &ready.probed.version, has_own_network).await?;
@@ -131,7 +133,8 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         paused: bool,
     ) -> Result<Started, HvError> {
-        let (instance, asked) = (spec.instance, spec.epoch);
+        let instance = spec.instance;
+        let asked = spec.epoch;
         if running.record().spec.epoch != asked {
             let running = running.record().spec.epoch;
             return Err(HvError::OtherEpochRuns { instance, asked, running });

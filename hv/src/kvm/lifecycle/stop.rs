@@ -80,7 +80,8 @@ impl KvmHypervisor {
     /// Ends the process and waits until its end is noted and told.
     pub(crate) async fn end(&self, attached: &Attached) -> Result<(), HvError> {
         let instance = attached.instance();
-        let (process, name) = (attached.process(), &attached.record().spec.name);
+        let process = attached.process();
+        let name = &attached.record().spec.name;
         let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.note_asked();
         // Before QEMU asks it to end.

@@ -136,7 +136,8 @@ impl Wiring<'_> {
 
     /// Every user could open a tap that has no owner.
     async fn add(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
-        let (tap, owner) = (tap_name(nic), owner.to_string());
+        let tap = tap_name(nic);
+        let owner = owner.to_string();
         let mut words = vec!["tuntap", "add", "dev", &tap, "mode", "tap", "user", &owner];
         if n_queues(params) > 1 {
             words.push("multi_queue");

@@ -63,8 +63,8 @@ impl KvmHypervisor {
         if !kvm_params(&record.spec)?.tpm {
             return Ok(());
         }
-        let (disk, user) =
-            (path_of(FirmwareDisk::Tpm, &record.spec, disks)?, record.isolation.user());
+        let disk = path_of(FirmwareDisk::Tpm, &record.spec, disks)?;
+        let user = record.isolation.user();
         let is_file = disks.contains(&DiskPath::File(disk.to_owned()));
         let device = (!is_file).then(|| disk.to_owned());
         self.on_disk(dir, move |dir| make_directory(&dir.tpm(), device.as_deref(), user)).await?;
@@ -106,7 +106,9 @@ async fn find(
     dir: &RunDir,
     record: &GuestRecord,
 ) -> Result<Vec<ProcessIdentity>, HvError> {
-    let (instance, log, mark) = (dir.instance(), log_argument(record), record.mark.to_string());
+    let instance = dir.instance();
+    let log = log_argument(record);
+    let mark = record.mark.to_string();
     let find = move |_: &RunDir| {
         let failed = |source| HvError::Process { attempt: "find the TPM of", instance, source };
         let mut found = find_by_arguments(&["--log", &log]).map_err(failed)?;

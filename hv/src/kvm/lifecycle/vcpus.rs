@@ -32,7 +32,8 @@ fn is_free(place: &HotpluggableCpu) -> bool {
 
 async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
     let spec = &guest.record().spec;
-    let (has, most) = (spec.vcpus, most(spec, kvm_params(spec)?));
+    let has = spec.vcpus;
+    let most = most(spec, kvm_params(spec)?);
     if !(has..=most).contains(&total) {
         let why =
             format!("to {total} CPUs: the guest has {has}, and was started with room for {most}");

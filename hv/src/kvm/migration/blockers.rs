@@ -45,7 +45,8 @@ pub(crate) fn is_same_machine(
         };
         command(&plan).line()
     };
-    let (places, dimms) = (record.spec.places.clone(), record.spec.dimms.clone());
+    let places = record.spec.places.clone();
+    let dimms = record.spec.dimms.clone();
     let cpu_level = record.spec.cpu_level;
     let configured = GuestSpec { places, dimms, cpu_level, ..configured.clone() };
     Ok(line(&record.spec, started) == line(&configured, &params))

@@ -57,7 +57,8 @@ async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError
 }
 
 async fn switch(guest: &Attached) -> Result<(), HvError> {
-    let (instance, begun) = (guest.instance(), Instant::now());
+    let instance = guest.instance();
+    let begun = Instant::now();
     let unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
     if state(guest).await? == MigrationStatus::Active {
         guest.execute_slow(MigrateStartPostcopy).await.map_err(unknown)?;
@@ -75,7 +76,8 @@ async fn switch(guest: &Attached) -> Result<(), HvError> {
 }
 
 async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvError> {
-    let (instance, running) = (guest.instance(), guest.record().spec.epoch);
+    let instance = guest.instance();
+    let running = guest.record().spec.epoch;
     if running != epoch {
         return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
     }
@@ -139,7 +141,8 @@ impl KvmHypervisor {
         passage: &dyn Passage,
     ) -> Result<(), HvError> {
         let instance = departure.instance;
-        let (mut stalled, mut looked_at) = (Duration::ZERO, Instant::now());
+        let mut stalled = Duration::ZERO;
+        let mut looked_at = Instant::now();
         let mut why = "the new node does not answer".to_owned();
         while stalled < STALLED_MAX {
             stalled +=

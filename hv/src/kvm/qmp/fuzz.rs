@@ -46,7 +46,8 @@ fn any_line_is_an_event_an_answer_or_nothing() {
             let wire = Wire::new(socket);
             let mut task = Task { wire, requests, events, pending, next_id: 2 };
             let taken = task.take(line.clone()).await;
-            let (event, answer) = (heard.try_recv().is_ok(), answered.try_recv().is_ok());
+            let event = heard.try_recv().is_ok();
+            let answer = answered.try_recv().is_ok();
             assert!(!(event && answer), "both: {line}");
             assert!(!answer || line["id"] == 1, "an answer to another request: {line}");
             assert!(taken.is_ok() || line.get("error").is_some(), "ended by {line}");

@@ -61,7 +61,8 @@ async fn answers_find_their_requests_in_any_order() {
         client.execute_raw("one", Some(json!({"a": 1})), TIMEOUT),
         client.execute_raw("two", None, TIMEOUT),
         async {
-            let (first, second) = (hear(&mut socket).await, hear(&mut socket).await);
+            let first = hear(&mut socket).await;
+            let second = hear(&mut socket).await;
             assert_eq!((&first["execute"], &first["arguments"]["a"]), (&json!("one"), &json!(1)));
             for request in [second, first] {
                 let name = request["execute"].clone();

@@ -72,7 +72,8 @@ impl KvmHypervisor {
         devices: &'static [&str],
         command: impl QmpCommand<Answer = ()>,
     ) -> Result<(), HvError> {
-        let (isolation, dir) = (guest.record().isolation, self.dir(guest.instance()));
+        let isolation = guest.record().isolation;
+        let dir = self.dir(guest.instance());
         if !isolation.is_jailed {
             return guest.execute(command).await;
         }

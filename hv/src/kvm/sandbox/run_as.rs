@@ -113,7 +113,8 @@ impl KvmHypervisor {
             let accepted = "false, because the daemon does not run as root";
             return Err(invalid("use_chroot", "true", accepted));
         }
-        let (mut note, mut is_jailed) = (None, params.use_chroot);
+        let mut note = None;
+        let mut is_jailed = params.use_chroot;
         let (user, reservation) = match model {
             SecurityModel::Pool => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
             SecurityModel::User => {
@@ -184,7 +185,8 @@ impl KvmHypervisor {
         dir: &RunDir,
         pool: &[(u32, u32)],
     ) -> Result<(Account, Reservation), HvError> {
-        let (pool, reserved) = (pool.to_vec(), Arc::clone(&self.reserved_uids));
+        let pool = pool.to_vec();
+        let reserved = Arc::clone(&self.reserved_uids);
         let look_up = |uid: u32| {
             let found = accounts::account(uid);
             found.map_err(io_error("look up the user", Path::new(&uid.to_string())))

@@ -142,7 +142,8 @@ fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
     if !["", "0"].contains(&version) {
         return Err(DescriptorError::GanetiVersion(version.to_owned()));
     }
-    let (os, hypervisor) = (section.child("OperatingSystem"), section.child("Hypervisor"));
+    let os = section.child("OperatingSystem");
+    let hypervisor = section.child("Hypervisor");
     let mut backend = section.child("Backend").parameters();
     backend.extend(given(section.text("AutoBalance")).map(|it| ("auto_balance".to_owned(), it)));
     let nic = |nic: Element<'_>| {
@@ -175,7 +176,8 @@ fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), Descript
         item.attribute("configuration").is_none_or(has_default)
             && item.attribute("bound").is_none_or(|bound| bound == "normal")
     };
-    let (lacks_nics, backend) = (machine.nics.is_empty(), &mut machine.backend);
+    let lacks_nics = machine.nics.is_empty();
+    let backend = &mut machine.backend;
     let lowest = backend.get("minmem").and_then(|it| it.parse::<u64>().ok());
     let items = envelope.child("VirtualSystem").child("VirtualHardwareSection").children();
     for item in items.filter(applies) {

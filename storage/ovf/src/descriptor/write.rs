@@ -65,7 +65,8 @@ fn disks(xml: &mut Xml, machine: &Machine) {
     let all = all.filter_map(|(index, disk)| Some((index, disk, disk.image.as_ref()?)));
     xml.open("References", &[]);
     for (index, _, image) in all.clone() {
-        let (id, size) = (format!("file{index}"), image.file_bytes.unwrap_or(0).to_string());
+        let id = format!("file{index}");
+        let size = image.file_bytes.unwrap_or(0).to_string();
         let mut attributes = vec![("ovf:id", &*id), ("ovf:href", &image.file), ("ovf:size", &size)];
         attributes.extend(image.is_gzip.then_some(("ovf:compression", "gzip")));
         xml.empty("File", &attributes);
@@ -105,7 +106,8 @@ fn hardware(xml: &mut Xml, machine: &Machine) {
     let mut controller = String::new();
     for index in 0..machine.disks.len() {
         // A controller has 15 free addresses.
-        let (bus, slot) = (index / 15, index % 15);
+        let bus = index / 15;
+        let slot = index % 15;
         if slot == 0 {
             let fields = [("Address", &*bus.to_string()), ("ResourceSubType", "lsilogic")];
             controller = item(SCSI_CONTROLLER, &format!("scsi{bus}"), &fields);

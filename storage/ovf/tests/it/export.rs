@@ -39,7 +39,8 @@ fn a_round_trip_keeps_parameters_interfaces_and_disks() {
             let mut rig = rig();
             let package = rig.run(&format!("export @in -f {format} {options}")).unwrap();
             let export = rig.run(&format!("import {}", package.display())).unwrap();
-            let (mut old, new) = (config_in(&rig.path("in")), config_in(&export));
+            let mut old = config_in(&rig.path("in"));
+            let new = config_in(&export);
             old.sections.get_mut("os").unwrap().remove("word");
             for name in ["backend", "hypervisor", "gantry_hypervisor_defaults", "os"] {
                 assert_eq!(old.sections[name], new.sections[name]);

@@ -64,7 +64,8 @@ fn members_stay_in_the_archive() {
         rig.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
         rig.refuses("import @vm.ova", words);
     }
-    let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut archive = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_size(0);
     archive.append_data(&mut header, "n".repeat(2 << 20), std::io::empty()).unwrap();
     rig.write("vm.ova", archive.into_inner().unwrap());

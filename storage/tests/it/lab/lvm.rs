@@ -43,7 +43,8 @@ impl Bench for LvmBench {
 
     fn disk(&mut self, size: MiB) -> Volume {
         let uuid = Uuid::new_v4();
-        let (group, name) = (self.group.clone(), format!("{uuid}.disk0"));
+        let group = self.group.clone();
+        let name = format!("{uuid}.disk0");
         Volume {
             uuid: DiskUuid(uuid),
             instance: InstanceUuid(Uuid::nil()),
@@ -112,7 +113,8 @@ async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
         RealRunner.run(list).await.expect("lists").text().trim().to_owned()
     };
     assert_eq!(tags().await, format!("originstname+{}", owner()));
-    let (from, owner) = (disk.location.clone(), "renamed".parse().ok());
+    let from = disk.location.clone();
+    let owner = "renamed".parse().ok();
     let rename = gantry_model::rpc::calls::DiskRename { disk: disk.clone(), from, owner };
     let storage = bench.storage();
     for _ in 0..2 {

@@ -199,7 +199,8 @@ impl Access {
             }
             (Proof::Provider(grant), Some(oidc)) => {
                 let names = oidc.names(grant).await?;
-                let (users, mut rights) = (self.users.get(Users::read), Rights::default());
+                let users = self.users.get(Users::read);
+                let mut rights = Rights::default();
                 names
                     .iter()
                     .filter_map(|it| users.of_provider.get(it))
@@ -340,8 +341,10 @@ impl Access {
 
     /// Returns the header `Set-Cookie`.
     pub(crate) fn open_session(&self, caller: &Caller) -> String {
-        let (token, now) = (crate::secret(), Instant::now());
-        let (key, mut all) = (sha256(&[token.as_bytes()]), lock(&self.sessions));
+        let token = crate::secret();
+        let now = Instant::now();
+        let key = sha256(&[token.as_bytes()]);
+        let mut all = lock(&self.sessions);
         all.retain(|_, (end, _)| *end > now);
         let own = || all.iter().filter(|(_, (_, it))| it.name == caller.name);
         let oldest = own().min_by_key(|(_, (end, _))| *end).map(|(key, _)| *key);
@@ -414,7 +417,8 @@ mod tests {
         let access = Access::with(Watched::new("absent".into()), None, false);
         let _busy = access.verifying[0].acquire_many(VERIFICATIONS_AT_ONCE as u32).await;
         let guess = |n: u8| {
-            let (password, from) = (n.to_string(), IpAddr::from([192, 0, 2, 1]));
+            let password = n.to_string();
+            let from = IpAddr::from([192, 0, 2, 1]);
             let answer = access.by_password("ann", &password, from).now_or_never();
             answer.and_then(Result::err).map(|refusal| refusal.code)
         };

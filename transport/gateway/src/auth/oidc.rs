@@ -131,7 +131,9 @@ impl Oidc {
 
     /// `None` if the provider refuses. With a form it is a POST.
     async fn ask(&self, url: &str, login: &str, form: Option<String>) -> Outcome<Option<Value>> {
-        let (agent, url, login) = (self.agent.clone(), url.to_owned(), login.to_owned());
+        let agent = self.agent.clone();
+        let url = url.to_owned();
+        let login = login.to_owned();
         let asking = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
             let mut answer = match form {
                 Some(form) => agent
@@ -208,7 +210,8 @@ impl Oidc {
         let tokens = self.post("token_endpoint", &form).await?;
         let tokens = tokens.ok_or_else(|| invalid("the provider has refused the code"))?;
         let text = |name| tokens[name].as_str().map(str::to_owned);
-        let (nonce, now_s) = (derived(secret, "nonce"), crate::now().seconds());
+        let nonce = derived(secret, "nonce");
+        let now_s = crate::now().seconds();
         let subject =
             subject_of(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
         self.grant(subject, text("access_token").unwrap_or_default(), text("refresh_token")).await
@@ -246,7 +249,8 @@ impl Oidc {
 
     /// Empty if the provider refuses the token.
     async fn user_of(&self, token: &str, subject: &str) -> Outcome<Vec<String>> {
-        let (url, login) = (self.endpoint("userinfo_endpoint").await?, format!("Bearer {token}"));
+        let url = self.endpoint("userinfo_endpoint").await?;
+        let login = format!("Bearer {token}");
         let claims = self.ask(url, &login, None).await?.filter(|it| it["sub"] == subject);
         claims.map_or(Ok(Vec::new()), |claims| names_in(&claims, &self.options.user_claim))
     }
@@ -261,11 +265,13 @@ impl Oidc {
                 let new = self.post("token_endpoint", &form).await?.unwrap_or_default();
                 if let Some(access) = new["access_token"].as_str() {
                     let refresh = new["refresh_token"].as_str().unwrap_or(refresh).to_owned();
-                    (tokens.access, tokens.refresh) = (access.to_owned(), Some(refresh));
+                    tokens.access = access.to_owned();
+                    tokens.refresh = Some(refresh);
                     names = self.user_of(access, &grant.subject).await?;
                 }
             }
-            (tokens.names, tokens.confirmed_until) = (names, Instant::now() + CONFIRMED_FOR);
+            tokens.names = names;
+            tokens.confirmed_until = Instant::now() + CONFIRMED_FOR;
         }
         match tokens.names.first() == Some(&grant.user) {
             true => Ok(tokens.names.clone()),

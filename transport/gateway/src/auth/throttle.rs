@@ -28,7 +28,8 @@ impl<K: Eq + Hash + Clone> Throttle<K> {
 
     /// Whether one more is allowed now.
     pub(crate) fn take(&self, key: &K) -> bool {
-        let (mut all, now) = (lock(&self.free_at), Instant::now());
+        let mut all = lock(&self.free_at);
+        let now = Instant::now();
         if all.len() == all.capacity() || all.len() >= KEYS_MAX {
             all.retain(|_, free_at| *free_at > now);
         }

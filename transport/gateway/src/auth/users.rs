@@ -78,7 +78,8 @@ fn words(line: &str) -> Option<[&str; 3]> {
 impl Users {
     /// A wrong line is left out, not the whole file: a user who was removed must stay removed.
     fn parse(text: &str) -> (Self, Vec<String>) {
-        let (mut users, mut problems) = (Self::default(), Vec::new());
+        let mut users = Self::default();
+        let mut problems = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
             let problem = words(line).and_then(|words| users.add(words).err());
             problems.extend(problem.map(|why| format!("line {number}: {why}")));

@@ -120,7 +120,8 @@ impl Configuration {
     }
 
     fn role(&self, name: &Value) -> Found {
-        let (node, flags) = (self.node(name)?, [("master", 0), ("drained", 3), ("offline", 2)]);
+        let node = self.node(name)?;
+        let flags = [("master", 0), ("drained", 3), ("offline", 2)];
         let mut roles = flags.into_iter().chain([("master_candidate", 1)]);
         Ok(json!(roles.find(|(flag, _)| node[flag] == true).map_or(4, |(_, role)| role)))
     }
@@ -233,8 +234,10 @@ impl Configuration {
                 part.and_then(|it| it.pointer(&rest).cloned()).ok_or(json!(BAD_ARGUMENT))
             }
             _ => {
-                let (active, every) = ("enabled_data_collectors", "data_collector_interval");
-                let (active, every) = (&self.cluster[active], &self.cluster[every]);
+                let active = "enabled_data_collectors";
+                let every = "data_collector_interval";
+                let active = &self.cluster[active];
+                let every = &self.cluster[every];
                 let one = |it| json!({ "active": active[it], "interval": every[it] });
                 Ok(COLLECTORS.into_iter().map(|name| (name, one(name))).collect())
             }
@@ -317,7 +320,8 @@ pub(crate) async fn start(
     }
     let socket = Arc::new(crate::server::bind(address, UdpSocket::bind).await?);
     tracing::info!("serving confd at {}", socket.local_addr().unwrap_or(address));
-    let (gateway, places) = (Arc::clone(gateway), Arc::new(Semaphore::new(AT_ONCE)));
+    let gateway = Arc::clone(gateway);
+    let places = Arc::new(Semaphore::new(AT_ONCE));
     Ok(async move {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
         loop {
@@ -327,7 +331,8 @@ pub(crate) async fn start(
             let (Some(question), Ok(place)) = (question, places.clone().try_acquire_owned()) else {
                 continue;
             };
-            let (gateway, socket) = (gateway.clone(), socket.clone());
+            let gateway = gateway.clone();
+            let socket = socket.clone();
             tokio::spawn(async move {
                 let _lost = socket.send_to(&reply(&gateway, &key, &question).await, from).await;
                 drop(place);

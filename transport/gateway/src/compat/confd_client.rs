@@ -31,7 +31,8 @@ pub async fn ask_confd(
         if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     // Not connected: a node with several addresses may answer from another one.
     let socket = UdpSocket::bind((any, 0)).await?;
-    let (key, id) = (hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key), crate::secret());
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key);
+    let id = crate::secret();
     let question = json!({ "protocol": 1, "type": kind, "query": query, "rsalt": id });
     let question = seal(&key, &crate::now().seconds().to_string(), &question);
     for _ in 0..TRIES {

@@ -100,7 +100,8 @@ fn device(minor: u32, text: &str, instance: Value) -> Value {
 }
 
 fn trouble(device: &Value) -> (u8, String) {
-    let (minor, state) = (&device["minor"], device["connectionState"].as_str().unwrap_or_default());
+    let minor = &device["minor"];
+    let state = device["connectionState"].as_str().unwrap_or_default();
     let has_failed = matches!(device["localState"].as_str(), Some("Diskless" | "Failed"));
     match state {
         _ if has_failed => (BAD, format!("{minor}: its storage has failed")),

@@ -83,7 +83,8 @@ impl Request<'_> {
     }
 
     async fn tags(&self) -> Outcome<Value> {
-        let (kind, name) = (text(&self.args[0]).replace("nodegroup", "group"), text(&self.args[1]));
+        let kind = text(&self.args[0]).replace("nodegroup", "group");
+        let name = text(&self.args[1]);
         let resource = Resource::from_word(&kind).ok_or_else(|| Refusal::bad("unknown kind"))?;
         let names = Vec::from_iter((resource != Resource::Cluster).then_some(name));
         Ok(rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
@@ -92,11 +93,12 @@ impl Request<'_> {
     /// Row X44.
     async fn settings(&self) -> Outcome<Value> {
         let info = self.client.cluster().await?;
-        let (mut all, set) = (compat::cluster(&info.cluster, &info.master), &info.cluster.settings);
+        let mut all = compat::cluster(&info.cluster, &info.master);
+        let set = &info.cluster.settings;
         let pause = set.watcher_pause.and_then(|it| it.in_force_until(crate::now()));
         (all["cluster_name"], all["master_node"]) = (all["name"].clone(), all["master"].clone());
-        (all["drain_flag"], all["watcher_pause"]) =
-            (json!(set.queue_drained), json!(pause.map(compat::seconds)));
+        all["drain_flag"] = json!(set.queue_drained);
+        all["watcher_pause"] = json!(pause.map(compat::seconds));
         Ok(self.texts(0).iter().map(|name| all[name].clone()).collect())
     }
 
@@ -110,7 +112,8 @@ impl Request<'_> {
     }
 
     async fn read(&self) -> Option<Outcome<Value>> {
-        let (client, what) = (&self.client, text(&self.args[0]));
+        let client = &self.client;
+        let what = text(&self.args[0]);
         let query = async {
             tables::query(client, &what, self.texts(1), tables::filter(&self.args[2])?).await
         };
@@ -161,7 +164,8 @@ impl Request<'_> {
 
     async fn submit(&self) -> Outcome<Value> {
         // The only argument is the job, or the list of jobs.
-        let (is_many, given) = (self.method == "SubmitManyJobs", &self.args[0]);
+        let is_many = self.method == "SubmitManyJobs";
+        let given = &self.args[0];
         let jobs = if is_many { items(given) } else { std::slice::from_ref(given) };
         let jobs = jobs.iter().map(|ops| self.job_of(ops)).collect::<Outcome<Vec<_>>>()?;
         let what = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
@@ -186,7 +190,8 @@ impl Request<'_> {
             async |change, answer| Ok(client.change_queue(&change).await.map(|()| answer)?);
         match self.method {
             "CancelJob" => {
-                let (job, kill) = (self.job()?, self.args[1] == true);
+                let job = self.job()?;
+                let kill = self.args[1] == true;
                 let canceled = client.cancel_job(job, kill).await?;
                 Ok(json!([canceled.is_success(), canceled.text(job)]))
             }
@@ -249,14 +254,16 @@ async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
     let user = account.ok().flatten().map_or(uid.to_string(), |it| it.name);
     let mut stream = BufReader::new(stream);
     loop {
-        let (mut message, mut limited) = (Vec::new(), (&mut stream).take(MESSAGE_BYTES_MAX));
+        let mut message = Vec::new();
+        let mut limited = (&mut stream).take(MESSAGE_BYTES_MAX);
         tokio::time::timeout(IDLE_MAX, limited.read_until(END, &mut message)).await??;
         if message.pop() != Some(END) {
             return Ok(());
         }
         let message: Value = serde_json::from_slice(&message).unwrap_or_default();
         let client = gateway.client.clone().with_request_ids(Arc::new(uuid::Uuid::new_v4));
-        let (method, args) = (message["method"].as_str().unwrap_or_default(), &message["args"]);
+        let method = message["method"].as_str().unwrap_or_default();
+        let args = &message["args"];
         let answer = Request { gateway, client, user: &user, method, args }.answer().await;
         let answer =
             json!({ "success": answer.is_ok(), "result": answer.unwrap_or_else(exception) });
@@ -281,7 +288,8 @@ pub(crate) fn start(
     let mode = std::fs::Permissions::from_mode(if is_shared { 0o660 } else { 0o600 });
     std::fs::set_permissions(path, mode).map_err(GatewayError::file(path))?;
     tracing::info!("serving LUXI at {}", path.display());
-    let (gateway, places) = (Arc::clone(gateway), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    let gateway = Arc::clone(gateway);
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     Ok(async move {
         while let Ok(place) = places.clone().acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {

@@ -82,7 +82,8 @@ impl Agent {
     }
 
     async fn sample(&self) {
-        let (busy, now) = (kernel::busy_ticks(&file("/proc/stat").await), Instant::now());
+        let busy = kernel::busy_ticks(&file("/proc/stat").await);
+        let now = Instant::now();
         let mut all = lock(&self.ticks);
         all.push_back((now, busy));
         while all.len() > 2 && all.front().is_some_and(|(at, _)| now - *at > WINDOW) {
@@ -148,8 +149,8 @@ impl Agent {
     }
 
     async fn instances(&self) -> Outcome<Value> {
-        let (fields, node) =
-            ("name uuid admin_state oper_state status mtime events", self.node().await?.1);
+        let fields = "name uuid admin_state oper_state status mtime events";
+        let node = self.node().await?.1;
         let asked = rows(&self.client, Resource::Instance, fields, Some(equals("pnode", &node)));
         let all =
             timeout(MASTER_TIME, asked).await.map_err(|_| Refusal::unavailable("no master"))??;
@@ -204,7 +205,8 @@ impl Agent {
     /// Null if the collector has failed.
     async fn report(self: &Arc<Self>, name: &str) -> Value {
         let place = COLLECTORS.iter().position(|it| *it == name).unwrap_or_default();
-        let (agent, name) = (Arc::clone(self), COLLECTORS[place]);
+        let agent = Arc::clone(self);
+        let name = COLLECTORS[place];
         let collecting = async move {
             let failed =
                 |it: &Refusal| tracing::warn!(name, why = it.text, "a collector has failed");
@@ -214,7 +216,8 @@ impl Agent {
     }
 
     async fn respond(self: &Arc<Self>, path: &str) -> Answer {
-        let (active, category) = (self.active(), |name| class(name).0.unwrap_or("default"));
+        let active = self.active();
+        let category = |name| class(name).0.unwrap_or("default");
         let found = match Vec::from_iter(path.split('/').filter(|part| !part.is_empty()))[..] {
             [] => Some(json!([1])),
             ["1"] => Some(Value::Null),

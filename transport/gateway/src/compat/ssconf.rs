@@ -87,7 +87,8 @@ fn files(
 }
 
 async fn read(gateway: &Gateway) -> Outcome<Files> {
-    let (configuration, client) = (Configuration::current(gateway).await?, &gateway.client);
+    let configuration = Configuration::current(gateway).await?;
+    let client = &gateway.client;
     let instances = rows(client, Resource::Instance, "name", None).await?;
     let networks = rows(client, Resource::Network, "name uuid", None).await?;
     Ok(files(&configuration, &instances, &networks))
@@ -123,7 +124,9 @@ pub(crate) async fn start(
     let mut stamp = gateway.client.stamp().await?;
     let mut files = Arc::new(read(gateway).await.map_err(|it| GatewayError::Input(it.text))?);
     write(directory.to_owned(), files.clone()).await.map_err(GatewayError::file(directory))?;
-    let (gateway, directory, mut pause) = (Arc::clone(gateway), directory.to_owned(), LOOK_EVERY);
+    let gateway = Arc::clone(gateway);
+    let directory = directory.to_owned();
+    let mut pause = LOOK_EVERY;
     Ok(async move {
         loop {
             tokio::time::sleep(pause).await;
@@ -131,7 +134,8 @@ pub(crate) async fn start(
             let updating = async {
                 let now = gateway.client.stamp().await?;
                 if now.revision != stamp.revision {
-                    (files, stamp) = (Arc::new(read(&gateway).await?), now);
+                    files = Arc::new(read(&gateway).await?);
+                    stamp = now;
                 }
                 write(directory.clone(), files.clone()).await.map_err(Refusal::internal)
             };

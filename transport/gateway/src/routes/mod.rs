@@ -123,7 +123,9 @@ fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Rou
 impl Route {
     fn new(request: &'static str, need: Need, summary: &'static str, action: Action) -> Self {
         let (method, path) = request.split_once(' ').expect("a method and a path");
-        let (arguments, body, answer) = (Vec::new(), None, Shape::Any);
+        let arguments = Vec::new();
+        let body = None;
+        let answer = Shape::Any;
         Self { method, path, summary, need, arguments, body, answer, action }
     }
 
@@ -181,7 +183,8 @@ impl Route {
 
     /// The parameters, if this is its path.
     pub(crate) fn read(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
-        let (mut given, mut found) = (path.split('/'), Vec::new());
+        let mut given = path.split('/');
+        let mut found = Vec::new();
         for own in self.path.split('/') {
             let part = given.next()?;
             match parameter(own).filter(|_| !part.is_empty()) {

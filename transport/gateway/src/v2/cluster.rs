@@ -65,11 +65,13 @@ async fn definitions(call: &Call) -> Outcome<Value> {
 
 /// What a new instance can have, with each variant.
 pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
-    let (all, mut names) = (definitions(call).await?, Vec::new());
+    let all = definitions(call).await?;
+    let mut names = Vec::new();
     let is_offered =
         |os: &&Value| os["valid"] == true && os["hidden"] != true && os["blacklisted"] != true;
     for os in items(&all).iter().filter(is_offered) {
-        let (name, variants) = (text(&os["name"]), items(&os["variants"]));
+        let name = text(&os["name"]);
+        let variants = items(&os["variants"]);
         names.extend(variants.iter().map(|variant| format!("{name}+{}", text(variant))));
         names.extend(variants.is_empty().then_some(name));
     }

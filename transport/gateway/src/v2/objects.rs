@@ -96,12 +96,13 @@ async fn bulk(
     resource: Resource,
     only: Option<BTreeSet<String>>,
 ) -> Outcome<Bytes> {
-    let (mut asked, mut out) =
-        (question(resource, &fields(resource), Vec::new(), None), vec![b'[']);
+    let mut asked = question(resource, &fields(resource), Vec::new(), None);
+    let mut out = vec![b'['];
     let only = std::sync::Arc::new(only);
     loop {
         let mut part = client.part(&asked).await?;
-        let (from, only) = (part.rest.take(), only.clone());
+        let from = part.rest.take();
+        let only = only.clone();
         let writing = move || {
             let keys = keys(resource);
             let is_wanted = |it: &Value| only.iter().all(|only| only.contains(&text(&it["uuid"])));
@@ -146,7 +147,8 @@ pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
 }
 
 pub(crate) async fn instances(call: Call) -> Outcome {
-    let (client, resource) = (&call.client, Resource::Instance);
+    let client = &call.client;
+    let resource = Resource::Instance;
     if !call.caller.rights.has(Level::List) {
         let own = async || {
             let all = tables::subjects(client, Vec::new(), None).await?.into_iter();
@@ -174,7 +176,8 @@ pub(crate) async fn instances(call: Call) -> Outcome {
 }
 
 pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
-    let (mut object, mut keys) = (call.object(resource, &fields(resource)).await?, keys(resource));
+    let mut object = call.object(resource, &fields(resource)).await?;
+    let mut keys = keys(resource);
     complete(resource, &mut object);
     if resource == Resource::Node {
         object["secondary_ip"] = object["sip"].clone();

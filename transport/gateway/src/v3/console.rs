@@ -45,7 +45,8 @@ struct Line {
 
 impl Line {
     async fn read(&self, offset: u64) -> Outcome<ConsoleChunk> {
-        let (Self { client, instance, .. }, wait) = (self, Duration::from_millis(WAIT_MS));
+        let Self { client, instance, .. } = self;
+        let wait = Duration::from_millis(WAIT_MS);
         let Some(line) = self.display else {
             return Ok(client.read_console(*instance, offset, wait).await?);
         };
@@ -72,7 +73,8 @@ pub(crate) async fn display(call: Call) -> Outcome {
 }
 
 async fn open(mut call: Call, is_display: bool) -> Outcome {
-    let (upgrade, key) = (call.upgrade.take(), call.header(SEC_WEBSOCKET_KEY));
+    let upgrade = call.upgrade.take();
+    let key = call.header(SEC_WEBSOCKET_KEY);
     let (upgrade, key) = upgrade.zip(key).ok_or_else(|| Refusal::bad("this needs a WebSocket"))?;
     let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
     let proof = ring::digest::digest(algorithm, format!("{key}{HANDSHAKE}").as_bytes());
@@ -123,12 +125,14 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
     if is_display {
         let path = instance_path(line.instance);
         let opened = line.client.ask(&path, &ConnectDisplay {}, ATTEMPT_TIMEOUT).await??;
-        (line.display, hello["password"]) =
-            (Some(opened.line), json!(opened.ticket.map(|it| it.password)));
+        line.display = Some(opened.line);
+        hello["password"] = json!(opened.ticket.map(|it| it.password));
     }
-    let (line, (mut sink, mut source)) = (&*line, socket.split());
+    let line = &*line;
+    let (mut sink, mut source) = socket.split();
     let output = async {
-        let (mut offset, mut message) = (0, notice(&hello));
+        let mut offset = 0;
+        let mut message = notice(&hello);
         while sink.send(message).await.is_ok() {
             let chunk = line.read(offset).await?;
             offset = chunk.offset + chunk.bytes.len() as u64;
@@ -150,7 +154,8 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
         }
         Ok(())
     };
-    let (mut input, mut output) = (pin!(input), pin!(output));
+    let mut input = pin!(input);
+    let mut output = pin!(output);
     loop {
         tokio::select! {
             biased;

@@ -117,7 +117,8 @@ fn id_of(cursor: &EventCursor) -> String {
 
 fn cursor_in(id: &str) -> Option<EventCursor> {
     let mut parts = id.split('.');
-    let (position, last_job) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let position = parts.next()?.parse().ok()?;
+    let last_job = parts.next()?.parse().ok()?;
     let mut unfinished = Vec::new();
     for (first, last) in parts.map(|range| range.split_once('-').unwrap_or_default()) {
         let jobs = (first.parse().ok()?..=last.parse().ok()?).map(JobId);
@@ -131,7 +132,9 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
     let time = time(at);
     match what {
         Happening::Job { author, status, error } => {
-            let (id, summary, user) = (author.job, author.summary, author.user);
+            let id = author.job;
+            let summary = author.summary;
+            let user = author.user;
             let data = json!({
                 "time": time, "id": id, "status": status, "summary": summary, "user": user,
                 "error": error,
@@ -348,7 +351,8 @@ struct Reader {
 
 impl Reader {
     fn write<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
-        let (rights, author) = (&self.caller.rights, self.caller.author());
+        let rights = &self.caller.rights;
+        let author = self.caller.author();
         let may_read = |subject| rights.on(subject) >= Some(Level::Read);
         let shown = |item: &'a Item| {
             let is_chosen =
@@ -380,7 +384,8 @@ impl Reader {
     }
 
     async fn catch_up(&self) -> Option<Arc<Batch>> {
-        let (hub, client) = (&self.gateway.events, &self.gateway.client);
+        let hub = &self.gateway.events;
+        let client = &self.gateway.client;
         sleep(ASK_EVERY).await;
         let _turn = hub.catching_up.acquire().await;
         let news = client.news(Some(self.cursor.clone())).await.ok()?;
@@ -414,7 +419,8 @@ pub(crate) async fn follow(call: Call) -> Outcome {
     let given = call.header("last-event-id").or(call.text("after"));
     let given =
         given.map(|id| cursor_in(id).ok_or_else(|| Refusal::bad("that is no id of an event")));
-    let (given, place) = (given.transpose()?, call.gateway.access.stream(&call.caller)?);
+    let given = given.transpose()?;
+    let place = call.gateway.access.stream(&call.caller)?;
     Hub::start(&call.gateway).await?;
     let hub = &call.gateway.events;
     // Connections are not in the master's history, so a client that was away gets them all.

@@ -59,7 +59,8 @@ fn step(record: &StepRecord) -> Value {
 fn document(job: &JobRecord) -> Value {
     let op = |op: &OpRecord| {
         let log = op.log.iter().map(|line| {
-            let (time, kind) = (time(line.at), line.kind.as_str());
+            let time = time(line.at);
+            let kind = line.kind.as_str();
             json!({ "serial": line.serial, "time": time, "kind": kind, "text": line.text })
         });
         let error = op
@@ -104,7 +105,8 @@ pub(crate) async fn one(call: Call) -> Outcome {
 /// A job's row as an item of a page.
 fn item(row: &Value) -> Value {
     let moment = |key: &str| {
-        let (seconds, micros) = (row[key][0].as_u64()?, row[key][1].as_u64()?);
+        let seconds = row[key][0].as_u64()?;
+        let micros = row[key][1].as_u64()?;
         Some(time(Timestamp(seconds * 1_000_000 + micros)))
     };
     let user = items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE);
@@ -120,7 +122,8 @@ fn item(row: &Value) -> Value {
 }
 
 pub(crate) async fn page(call: Call) -> Outcome {
-    let (limit, sees_all) = (super::lists::limit(&call)?, call.caller.rights.has(Level::Read));
+    let limit = super::lists::limit(&call)?;
+    let sees_all = call.caller.rights.has(Level::Read);
     let after = call.text("after").map(str::parse::<u64>).transpose();
     let after = after.map_err(|_| Refusal::bad("after must be the number of a job"))?;
     let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
@@ -139,7 +142,8 @@ pub(crate) async fn page(call: Call) -> Outcome {
     let total = ids.len();
     ids.retain(|id| after.is_none_or(|after| *id < after));
     let next = ids.get(limit).map(|_| ids[limit - 1].to_string());
-    let (names, mut all) = (Vec::from_iter(ids.iter().take(limit).map(u64::to_string)), Vec::new());
+    let names = Vec::from_iter(ids.iter().take(limit).map(u64::to_string));
+    let mut all = Vec::new();
     if !names.is_empty() {
         let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
         let rows = tables::objects(call.client.query(Resource::Job, &fields, &names).await?);

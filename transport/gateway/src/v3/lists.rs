@@ -127,7 +127,8 @@ async fn names(call: &Call, asked: &QueryTable) -> Outcome<Vec<String>> {
 }
 
 pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
-    let (limit, fields) = (limit(&call)?, call.words("fields").unwrap_or_else(|| usual(resource)));
+    let limit = limit(&call)?;
+    let fields = call.words("fields").unwrap_or_else(|| usual(resource));
     let asked = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
     let mut all = names(&call, &asked).await?;
     let total = all.len();

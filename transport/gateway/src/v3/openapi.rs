@@ -172,7 +172,8 @@ fn of_table(resource: Resource, fields: &[FieldDef]) -> Value {
 }
 
 pub(crate) async fn show(call: Call) -> Outcome {
-    let (mut schemas, mut paths) = (Value::from_iter(shapes::named()), json!({}));
+    let mut schemas = Value::from_iter(shapes::named());
+    let mut paths = json!({});
     for resource in [Resource::Instance, Resource::Node, Resource::Group, Resource::Network] {
         let fields = call.client.fields(resource, &[]).await?.fields;
         schemas[shapes::name_of(resource)] = of_table(resource, &fields);

@@ -90,7 +90,8 @@ async fn bytes_arrive_in_both_directions(pair: &Pair<'_>) {
     let (mut ours, mut theirs) = opened(pair, "disk 7").await;
     let pattern: Vec<u8> = (0..=250).collect();
     let image = pattern.repeat(5 * MIB / 251 + 1);
-    let (sent, answer) = (Bytes::from(image.clone()), Bytes::from_static(b"checked"));
+    let sent = Bytes::from(image.clone());
+    let answer = Bytes::from_static(b"checked");
     let near = async {
         ours.writer.write(sent).await.expect("it takes them");
         ours.writer.finish().await.expect("all of it arrives");
@@ -119,7 +120,8 @@ async fn refusals(pair: &Pair<'_>) {
     let declined = open(pair, "volume", "no").await.expect_err("declined");
     assert_eq!(declined, refused(BulkRefusal::Declined { reason: "not today".to_owned() }));
     let forbidden = open(pair, "log", "").await.expect_err("only for holders of the log");
-    let (role, kind) = ("node".to_owned(), "log".to_owned());
+    let role = "node".to_owned();
+    let kind = "log".to_owned();
     assert_eq!(forbidden, refused(BulkRefusal::Forbidden { role, kind }));
     let stranger = NodeId(uuid::Uuid::from_u128(0xdead));
     let nobody = BulkOpen { kind: "volume".into(), header: Bytes::new() };

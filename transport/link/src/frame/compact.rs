@@ -340,7 +340,8 @@ mod tests {
 
     #[test]
     fn more_texts_than_slots_still_arrive() {
-        let (mut writer, mut reader) = (EnvelopeWriter::new(), EnvelopeReader::default());
+        let mut writer = EnvelopeWriter::new();
+        let mut reader = EnvelopeReader::default();
         for round in 0..2 {
             for n in 0..SLOTS_MAX + 10 {
                 let sent = envelope(&format!("/job/{}", n * (1 + round)), "job.run");
@@ -400,7 +401,8 @@ mod tests {
     proptest! {
         #[test]
         fn envelopes_come_back(sent in proptest::collection::vec(envelopes(), 1..20)) {
-            let (mut writer, mut reader) = (EnvelopeWriter::new(), EnvelopeReader::default());
+            let mut writer = EnvelopeWriter::new();
+            let mut reader = EnvelopeReader::default();
             for envelope in sent {
                 let bytes = written(&mut writer, &envelope);
                 prop_assert_eq!(reader.take(bytes), Ok(envelope));

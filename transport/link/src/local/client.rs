@@ -202,7 +202,8 @@ fn begin_ask(shared: &Arc<Shared>, envelope: &Envelope) -> Result<WaitingAsk, No
     let (tell, outcome) = oneshot::channel();
     let mut state = shared.lock();
     if let Some(reason) = &state.lost {
-        let (node, reason) = ("of this machine".to_owned(), reason.clone());
+        let node = "of this machine".to_owned();
+        let reason = reason.clone();
         return Err(NotDelivered::Unreachable { node, reason });
     }
     if state.asks.len() >= ASKS_PER_PEER_MAX || state.out.len() >= SEND_QUEUE_BYTES_MAX {

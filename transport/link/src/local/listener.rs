@@ -101,7 +101,8 @@ impl LocalListener {
             let _entered = runtime.enter();
             bind(&path, mode)?
         };
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let shared = Shared { cluster, node, boot, inbound, gate, stop: stop.clone() };
         let accepting = accept_all(listener, Arc::new(shared), tasks.clone());
         drop(tasks.spawn_on(accepting, &runtime));

@@ -108,7 +108,9 @@ async fn greet(
         let reason = format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {theirs:?}");
         return refuse(write, reason).await;
     };
-    let (cluster, node, boot) = (shared.cluster, shared.node, shared.boot);
+    let cluster = shared.cluster;
+    let node = shared.node;
+    let boot = shared.boot;
     let reply = HelloReply { version, cluster, node, boot, features: Vec::new() };
     let reply = Frame::HelloReply(reply).to_bytes().expect("a reply is small");
     write.write_all(&reply).await?;
@@ -202,7 +204,8 @@ impl Session {
         seat: &Seat,
     ) -> End {
         let mut buffer = vec![0; READ_CHUNK_BYTES];
-        let (mut large, mut late_at) = (None, None);
+        let mut large = None;
+        let mut late_at = None;
         loop {
             let now = Instant::now();
             loop {
@@ -246,7 +249,8 @@ impl Session {
     fn take(self: &Arc<Self>, frame: Frame, now: Instant) -> Result<(), FrameError> {
         match frame {
             Frame::Tell(envelope) => {
-                let (to, message) = (envelope.to.clone(), envelope.message.clone());
+                let to = envelope.to.clone();
+                let message = envelope.message.clone();
                 if let Err(reason) = self.shared.inbound.tell(&self.peer, envelope) {
                     tracing::debug!(%to, %message, %reason, "local tell not accepted");
                 }
@@ -261,7 +265,8 @@ impl Session {
     }
 
     fn take_ask(self: &Arc<Self>, id: u64, envelope: Envelope, now: Instant) {
-        let (session, deadline) = (Arc::downgrade(self), deadline_of(&envelope, now));
+        let session = Arc::downgrade(self);
+        let deadline = deadline_of(&envelope, now);
         let ask = Arc::new(LocalAsk { stage: Stage::default(), session, id, deadline });
         let mut state = self.lock();
         let n_asks = state.asks.len();

@@ -211,7 +211,8 @@ pub(super) async fn accept(
     }
     let features = common_features(&hello.features);
     let addr = remote_addr(connection);
-    let (boot, local_user) = (hello.boot, None);
+    let boot = hello.boot;
+    let local_user = None;
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
     let open = BulkOpen { kind: hello.kind, header: hello.header };
     let admitted = hub.acceptors.admit(&peer, &open).and_then(|acceptor| {

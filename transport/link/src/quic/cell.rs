@@ -165,7 +165,8 @@ impl PeerCell {
         if state.queues[lane.index()].is_empty() {
             return true;
         }
-        let (now, mut bytes) = (Instant::now(), 0);
+        let now = Instant::now();
+        let mut bytes = 0;
         while bytes < WRITE_BATCH_BYTES {
             let Some(mut queued) = state.pop(lane) else { break };
             bytes += queued.envelope.cost_bytes();
@@ -474,7 +475,9 @@ impl PeerState {
     /// Drops queued messages whose deadline passed; returns how many tells were among them. The
     /// outcome of an ask is told by who waits for it.
     fn drop_expired(&mut self, now: Instant) -> usize {
-        let (asks, mut freed, mut tells) = (&self.asks, 0, 0);
+        let asks = &self.asks;
+        let mut freed = 0;
+        let mut tells = 0;
         for queue in &mut self.queues {
             queue.retain(|queued| {
                 let withdrawn = queued.ask.is_some_and(|id| !asks.contains_key(&id));

@@ -100,7 +100,8 @@ pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
         let from = incoming.remote_address();
         match hub.door.answer(from, incoming.remote_address_validated()) {
             Answer::Begin(place) => {
-                let (accepting, until) = (hub.clone(), Instant::now() + HANDSHAKE_PLACE_MIN);
+                let accepting = hub.clone();
+                let until = Instant::now() + HANDSHAKE_PLACE_MIN;
                 hub.tasks.spawn(async move {
                     if !accept(accepting, incoming).await {
                         sleep_until(until).await;

@@ -244,7 +244,8 @@ fn hello_failure(hub: &Hub, addr: SocketAddr, connection: &Connection, end: &Lan
 /// Takes a connection that somebody began, up to its session. Says whether somebody with a
 /// certificate has come in.
 pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
-    let (addr, tls) = (incoming.remote_address(), hub.tls());
+    let addr = incoming.remote_address();
+    let tls = hub.tls();
     let connecting = match incoming.accept() {
         Ok(connecting) => connecting,
         Err(error) => {
@@ -330,7 +331,8 @@ async fn accept_hello(
     let features = common_features(&hello.features);
     let agreed = features.names().map(str::to_owned).collect();
     let addr = remote_addr(connection);
-    let (boot, local_user) = (hello.boot, None);
+    let boot = hello.boot;
+    let local_user = None;
     let peer = Peer { node, role, boot, addr, version, features, certificate, local_user };
     let place = hub.place_for(&peer)?;
     let id = hub.next_session();
@@ -344,7 +346,8 @@ async fn accept_hello(
             return Err(Refusal(code, reason.to_owned()));
         }
     };
-    let (node, boot) = (hub.node, hub.boot);
+    let node = hub.node;
+    let boot = hub.boot;
     let reply = HelloReply { version, cluster, node, boot, features: agreed };
     hub.begin_session(&cell, &session, replaced.as_deref(), false);
     let bytes = Frame::HelloReply(reply).to_bytes().expect("a reply is small");

@@ -253,7 +253,9 @@ impl Hub {
             old.stop.cancel();
             old.connection.close(CloseCode::Superseded.number(), b"a newer connection is used");
         }
-        let (hub, cell, session) = (self.clone(), cell.clone(), session.clone());
+        let hub = self.clone();
+        let cell = cell.clone();
+        let session = session.clone();
         if dialed {
             for lane in Lane::ALL {
                 let task = keep_lane(hub.clone(), cell.clone(), session.clone(), lane);

@@ -85,8 +85,11 @@ pub(super) async fn accept_lanes(hub: Arc<Hub>, cell: Arc<PeerCell>, session: Ar
             accepted = session.connection.accept_bi() => accepted,
         };
         let Ok((send, recv)) = accepted else { return };
-        let (hub, cell, session) = (hub.clone(), cell.clone(), session.clone());
-        let (tasks, all) = (session.tasks.clone(), hub.tasks.clone());
+        let hub = hub.clone();
+        let cell = cell.clone();
+        let session = session.clone();
+        let tasks = session.tasks.clone();
+        let all = hub.tasks.clone();
         all.spawn(tasks.track_future(accept_lane(hub, cell, session, send, recv)));
     }
 }
@@ -248,7 +251,8 @@ impl LaneRun {
         match frame {
             Frame::Tell(_) | Frame::Ask { .. } if !self.session.takes_more() => {}
             Frame::Tell(envelope) => {
-                let (to, message) = (envelope.to.clone(), envelope.message.clone());
+                let to = envelope.to.clone();
+                let message = envelope.message.clone();
                 if let Err(reason) = self.hub.inbound.tell(peer, envelope) {
                     tracing::debug!(peer = %peer.node, %to, %message, %reason, "tell not accepted");
                     self.session.note_refused(&reason);

@@ -441,7 +441,8 @@ impl Link for QuicLink {
     }
 
     fn close(&self, grace: Duration) -> BoxFuture<'static, ()> {
-        let (hub, ended) = (self.hub.clone(), self.ended.clone());
+        let hub = self.hub.clone();
+        let ended = self.ended.clone();
         if hub.set_closed() {
             let goodbye = say_goodbye(hub.clone(), grace);
             let stop = hub.stop.clone();

@@ -77,7 +77,8 @@ impl QuicLink {
         }
         for line in hub.transfers.all() {
             if let Some(ended) = judge(&line.connection, &line.tls, &tls, now) {
-                let (addr, reason) = (line.connection.remote_address(), ended.reason());
+                let addr = line.connection.remote_address();
+                let reason = ended.reason();
                 tracing::info!(%addr, reason, "bulk transfer ended by renewal");
                 line.end(CloseCode::Untrusted, ended.words(), reason);
             }
@@ -94,7 +95,8 @@ impl QuicLink {
         *hub.revoked.lock().unwrap_or_else(PoisonError::into_inner) = revoked;
         for session in hub.sessions() {
             if hub.is_revoked(&session.connection) {
-                let (peer, role) = (session.peer.node, session.peer.role);
+                let peer = session.peer.node;
+                let role = session.peer.role;
                 tracing::info!(%peer, %role, "connection ended: its certificate was revoked");
                 session.connection.close(CloseCode::Revoked.number(), REVOKED.as_bytes());
             }

@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn a_range_is_kept() {
         let mut dice = Dice::new(1);
-        let (min, max) = (Duration::from_micros(10), Duration::from_micros(12));
+        let min = Duration::from_micros(10);
+        let max = Duration::from_micros(12);
         let drawn: Vec<_> = (0..200).map(|_| dice.between(min, max)).collect();
         assert!(drawn.iter().all(|d| (min..=max).contains(d)));
         assert!(drawn.contains(&min) && drawn.contains(&max));

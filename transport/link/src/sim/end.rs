@@ -98,7 +98,8 @@ impl End {
     pub(super) fn as_peer(&self) -> Peer {
         let Self { node, role, boot, addr, certificate, .. } = *self;
         let features = FEATURES.iter().map(ToString::to_string).collect();
-        let (version, local_user) = (protocol_version(), None);
+        let version = protocol_version();
+        let local_user = None;
         Peer { node, role, boot, addr, version, features, certificate, local_user }
     }
 
@@ -168,7 +169,8 @@ impl End {
     /// Drops what nobody waits for any more.
     pub(super) fn drop_expired(&mut self, to: NodeId, now: Instant) {
         let Some(toward) = self.toward.get_mut(&to) else { return };
-        let (asks, mut freed) = (&self.asks, 0);
+        let asks = &self.asks;
+        let mut freed = 0;
         toward.queue.retain(|queued| {
             let withdrawn = queued.ask.is_some_and(|id| !asks.contains_key(&id));
             let keep = queued.deadline > now && !withdrawn;

@@ -42,7 +42,8 @@ impl SimLink {
 
     /// Works on the world if this boot still lives.
     fn alive<T>(&self, work: impl FnOnce(&mut World, Instant) -> T) -> Option<T> {
-        let (node, boot) = (self.node, self.boot);
+        let node = self.node;
+        let boot = self.boot;
         self.network.with(|world, now| {
             let lives = world.ends.get(&node).is_some_and(|end| end.boot == boot && !end.closed);
             lives.then(|| work(world, now))
@@ -185,7 +186,8 @@ impl Link for SimLink {
             // The acknowledgement comes back.
             (arrived + world.config().latency_max).min(now + grace)
         });
-        let (network, boot) = (self.network.clone(), self.boot);
+        let network = self.network.clone();
+        let boot = self.boot;
         async move {
             let Some(arrived) = arrived else { return };
             sleep_until(arrived).await;
@@ -197,7 +199,8 @@ impl Link for SimLink {
 
 impl AskBook for SimLink {
     fn at_deadline(&self, id: u64) -> AtDeadline {
-        let (node, boot) = (self.node, self.boot);
+        let node = self.node;
+        let boot = self.boot;
         self.network.with(|world, _| match world.ends.get_mut(&node) {
             Some(end) if end.boot == boot => end.at_deadline(id),
             _ => AtDeadline::Sent,
@@ -205,7 +208,8 @@ impl AskBook for SimLink {
     }
 
     fn abandon(&self, id: u64) {
-        let (node, boot) = (self.node, self.boot);
+        let node = self.node;
+        let boot = self.boot;
         self.network.with(|world, _| {
             if let Some(end) = world.ends.get_mut(&node).filter(|end| end.boot == boot) {
                 end.abandon(id);

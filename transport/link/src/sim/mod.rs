@@ -259,7 +259,8 @@ async fn drive(shared: Weak<Shared>, changed: Arc<Notify>) {
 fn make_call(network: &SimNetwork, call: Call) {
     match call {
         Call::Tell { inbound, from, envelope } => {
-            let (to, message) = (envelope.to.clone(), envelope.message.clone());
+            let to = envelope.to.clone();
+            let message = envelope.message.clone();
             if let Err(reason) = inbound.tell(&from, envelope) {
                 tracing::debug!(peer = %from.node, %to, %message, %reason, "tell not accepted");
             }

@@ -387,7 +387,9 @@ impl World {
             return;
         }
         let Some(connection) = self.connections.get_mut(&between) else { return };
-        let (id, boots, sides) = (connection.id, connection.boots, connection.sides);
+        let id = connection.id;
+        let boots = connection.boots;
+        let sides = connection.sides;
         for flight in &connection.stalled {
             connection.arrivals[flight.from] = [now; 2];
         }
@@ -429,7 +431,8 @@ impl World {
 
     fn send(&mut self, flight: Flight, now: Instant) {
         let mut takes = self.latency();
-        let (from, to) = (flight.between.0[flight.from], flight.between.0[1 - flight.from]);
+        let from = flight.between.0[flight.from];
+        let to = flight.between.0[1 - flight.from];
         let mut losses = 0;
         while losses < LOSSES_IN_A_ROW_MAX && self.dice.hits(self.config.loss_per_mille) {
             losses += 1;
@@ -447,7 +450,8 @@ impl World {
     }
 
     fn arrive(&mut self, flight: Flight, now: Instant) -> Option<Call> {
-        let (from, to) = (flight.between.0[flight.from], flight.between.0[1 - flight.from]);
+        let from = flight.between.0[flight.from];
+        let to = flight.between.0[1 - flight.from];
         let is_lost = self.cut_between(flight.between).is_some_and(|cut| cut.lost[flight.from]);
         let current =
             self.connections.get_mut(&flight.between).filter(|c| c.id == flight.connection);
@@ -467,7 +471,8 @@ impl World {
 
     fn deliver(&mut self, flight: Flight, from_boot: BootId, now: Instant) -> Option<Call> {
         let Flight { between, connection, from: from_side, lane, load } = flight;
-        let (from, to) = (between.0[from_side], between.0[1 - from_side]);
+        let from = between.0[from_side];
+        let to = between.0[1 - from_side];
         let side = 1 - from_side;
         let (kind, message, bytes) = match &load {
             Load::Tell(envelope) => {

@@ -138,7 +138,8 @@ async fn connected<T>(
 
 #[tokio::test]
 async fn a_transfer_outlasts_a_pause_in_which_its_peer_counts_as_silent() {
-    let (rig, peer) = (QuicRig::new(), QuicRig::node_id(1));
+    let rig = QuicRig::new();
+    let peer = QuicRig::node_id(1);
     let [a, b] = [0, 1].map(|n| rig.start_node(n, Recorder::new()));
     let socket = UdpSocket::bind(loopback(0)).await.expect("binds");
     let cable = (&socket, [a.local_addr(), b.local_addr()]);

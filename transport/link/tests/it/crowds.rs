@@ -116,7 +116,8 @@ async fn joiners_keep_out_no_operator() {
 async fn a_revoked_certificate_is_closed_at_once_and_holds_no_place() {
     let mut rig = QuicRig::new();
     let ours = limited(&rig, PeerLimits { viewers: 2, ..PeerLimits::default() });
-    let (stolen, admin) = (operator(&rig, Role::Reader, 1), operator(&rig, Role::Admin, 2));
+    let stolen = operator(&rig, Role::Reader, 1);
+    let admin = operator(&rig, Role::Admin, 2);
     let thief = command(&rig, &ours, Some(&stolen)).await.expect("gets in");
     let _admin = command(&rig, &ours, Some(&admin)).await.expect("gets in");
     let mut events = ours.events();

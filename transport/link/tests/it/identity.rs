@@ -63,7 +63,8 @@ fn a_request_with_a_changed_byte_is_refused() {
 
 #[test]
 fn a_chain_for_another_key_is_refused() {
-    let (ours, other) = (NodeKey::generate().expect("key"), NodeKey::generate().expect("key"));
+    let ours = NodeKey::generate().expect("key");
+    let other = NodeKey::generate().expect("key");
     let request = other.request().expect("request");
     let chain = authority().issue(&request, Role::Node, id(), NOW).expect("issues");
     assert!(matches!(ours.certified(chain), Err(IdentityError::KeyMismatch)));

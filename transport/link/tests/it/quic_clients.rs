@@ -127,7 +127,8 @@ async fn a_joiner_refuses_a_server_with_another_authority() {
 #[tokio::test]
 async fn who_expects_a_node_connects_to_no_other_of_the_cluster() {
     let rig = QuicRig::new();
-    let (meant, other) = (QuicRig::node_id(0), rig.start_node(1, Recorder::new()));
+    let meant = QuicRig::node_id(0);
+    let other = rig.start_node(1, Recorder::new());
     let authority = rig.authority.fingerprint();
     let joiner = client(LinkIdentity::Joiner { authority }, Recorder::new());
     let refused = joiner.connect_to(meant, vec![other.local_addr()]).await.expect_err("another");
@@ -163,7 +164,8 @@ async fn a_command_accepts_no_connections() {
 #[tokio::test]
 async fn rotation_keeps_who_is_trusted_and_closes_who_is_not() {
     let rig = QuicRig::new();
-    let (a, b) = (rig.start_node(0, Recorder::new()), rig.start_node(1, Recorder::new()));
+    let a = rig.start_node(0, Recorder::new());
+    let b = rig.start_node(1, Recorder::new());
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");

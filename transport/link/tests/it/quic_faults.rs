@@ -99,7 +99,8 @@ async fn an_admin_cannot_pose_as_a_server() {
 #[tokio::test]
 async fn another_node_at_the_address_is_refused_with_both_names() {
     let rig = QuicRig::new();
-    let (ours, at_other) = (rig.start_node(0, Recorder::new()), Recorder::new());
+    let ours = rig.start_node(0, Recorder::new());
+    let at_other = Recorder::new();
     let other = rig.start_node(1, at_other.clone());
     let wanted = QuicRig::node_id(7);
     ours.know(wanted, vec![other.local_addr()]);
@@ -363,7 +364,8 @@ async fn a_restart_on_the_same_port_is_noticed_before_silence() {
     a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS)).await.expect("connects");
     let begun = Instant::now();
     loop {
-        let (mut events, old) = (a.events(), b.boot());
+        let mut events = a.events();
+        let old = b.boot();
         rig.crash(1).await;
         // The new process knows nobody and says nothing by itself.
         b = rig.start_node(1, Recorder::new());
@@ -395,7 +397,8 @@ async fn an_older_boot_does_not_come_back_over_a_newer_one() {
     let ours = rig.start_node(0, Recorder::new());
     let credentials = rig.issue(Role::Node, QuicRig::node_id(1));
     let hello_of = |boot| RawFrame::hello(QuicRig::node_id(1), boot);
-    let (old, new) = (new_boot(), new_boot());
+    let old = new_boot();
+    let new = new_boot();
     let endpoint = raw::dialer(Some(&credentials));
     let mut held = Vec::new();
     for boot in [old, new] {

@@ -169,7 +169,8 @@ async fn nobody_dials_a_node_by_the_old_authority() {
 #[tokio::test]
 async fn another_certificate_of_the_same_authority_disturbs_no_connection() {
     let rig = QuicRig::new();
-    let (a, b) = (rig.start_node(0, Recorder::new()), rig.start_node(1, Recorder::new()));
+    let a = rig.start_node(0, Recorder::new());
+    let b = rig.start_node(1, Recorder::new());
     a.know(QuicRig::node_id(1), vec![b.local_addr()]);
     let echo = || a.ask(QuicRig::node_id(1), envelope("/echo", "x", ASK_DEADLINE_MS));
     echo().await.expect("connects");

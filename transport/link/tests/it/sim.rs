@@ -187,7 +187,8 @@ async fn a_long_partition_is_silence_on_both_sides_and_heals() {
     let (links, _) = rig.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
-    let (mut at_0, mut at_1) = (links[0].events(), links[1].events());
+    let mut at_0 = links[0].events();
+    let mut at_1 = links[1].events();
     rig.network.partition(id(0), id(1));
     let in_flight = ask();
     let silent =
@@ -216,7 +217,8 @@ async fn a_partition_can_be_of_one_way() {
     let (links, recorders) = rig.pair();
     let ask = || links[0].ask(id(1), envelope("/echo", "x", 60_000));
     ask().await.expect("connects");
-    let (mut at_0, mut at_1) = (links[0].events(), links[1].events());
+    let mut at_0 = links[0].events();
+    let mut at_1 = links[1].events();
     let since = tokio::time::Instant::now();
     rig.network.partition_one_way(id(1), id(0));
     let outcome = ask().await;

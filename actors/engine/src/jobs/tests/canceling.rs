@@ -200,7 +200,8 @@ fn a_cancel_that_crosses_the_beginning_stops_the_job_before_its_next_opcode() {
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     driver.check_ended();
-    let (success, canceled) = (JobStatus::Success, JobStatus::Canceled);
+    let success = JobStatus::Success;
+    let canceled = JobStatus::Canceled;
     assert_eq!(statuses(&driver), [success, canceled, canceled]);
     assert!(driver.world.sent.is_empty(), "another opcode began, or the first was taken back");
 }

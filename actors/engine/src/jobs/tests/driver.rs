@@ -312,7 +312,8 @@ impl Driver {
             }
             JobEffect::Waits(_) | JobEffect::GiveUpGuest { .. } => None,
             JobEffect::GiveUp(changes) => {
-                let (job, attempt) = (self.job, self.attempt);
+                let job = self.job;
+                let attempt = self.attempt;
                 let event = LockEvent::Acquire { job, attempt, priority: 0, changes };
                 let effects = self.table.step(event);
                 assert!(matches!(effects[0], LockEffect::Granted { .. }), "{effects:?}");
@@ -345,7 +346,8 @@ impl Driver {
         let Command::Job(mut entry) = self.log.job_command(self.job, facts) else {
             unreachable!("an entry of a job is one");
         };
-        (entry.reign, entry.attempt) = (self.reign, self.attempt);
+        entry.reign = self.reign;
+        entry.attempt = self.attempt;
         if self.entry_bytes_max > 0 {
             let bytes = gantry_wire::encode(&entry).expect("encodes").len();
             if bytes > self.entry_bytes_max {
@@ -378,7 +380,8 @@ impl Driver {
     }
 
     fn acquire(&mut self, changes: Vec<(LockName, LockChange)>, priority: i8) -> Option<JobEvent> {
-        let (job, attempt) = (self.job, self.attempt);
+        let job = self.job;
+        let attempt = self.attempt;
         let effects = self.table.step(LockEvent::Acquire { job, attempt, priority, changes });
         self.answer_of_table(effects)
     }

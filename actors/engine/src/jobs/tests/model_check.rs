@@ -58,8 +58,8 @@ const ALWAYS: [&str; 3] = [NO_TWO_OWNERS, IN_TURN, ALL_END];
 
 /// What a job wants, stage by stage. Two of them upgrade the same lock.
 fn stage_of(job: usize, stage: u32) -> LockStage {
-    let (shared, alone) =
-        (LockChange::Hold(LockMode::Shared), LockChange::Hold(LockMode::Exclusive));
+    let shared = LockChange::Hold(LockMode::Shared);
+    let alone = LockChange::Hold(LockMode::Exclusive);
     let changes = match (job, stage) {
         (0 | 1, 0) => vec![(lock(1), shared)],
         (0, _) => vec![(lock(1), alone), (lock(2), alone)],

@@ -168,7 +168,8 @@ fn check_world(driver: &Driver, plot: &Plot) {
     // A disk whose creation was allowed to fail before it left is not there.
     let missing: BTreeSet<u32> = disks.difference(&driver.world.disks).copied().collect();
     for index in &missing {
-        let (op_idx, seq) = ((index / 10) as usize, (index % 10) as usize);
+        let op_idx = (index / 10) as usize;
+        let seq = (index % 10) as usize;
         let ways = plot.goes.get(&(op_idx, seq, false)).map(Vec::as_slice);
         let never_left = ways.is_some_and(|ways| ways[0] == Way::NotSent);
         assert!(plot.ops[op_idx].1[seq].1 && never_left, "disk {index} is lost");

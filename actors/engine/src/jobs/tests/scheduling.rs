@@ -131,7 +131,8 @@ fn a_job_is_queued_once() {
 #[test]
 fn a_job_that_was_canceled_while_queued_does_not_begin() {
     let mut queue = Queue::new();
-    let (one, other) = (queue.submit(new_job(1)), queue.submit(new_job(1)));
+    let one = queue.submit(new_job(1));
+    let other = queue.submit(new_job(1));
     queue.next(0);
     queue.scheduler.ended(JobId(one));
     let third = queue.submit(new_job(1));
@@ -155,7 +156,8 @@ fn a_dependency_is_waited_for_without_blocking_others() {
 // covers: Q33
 #[test]
 fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
-    let (success, error) = (JobStatus::Success, JobStatus::Error);
+    let success = JobStatus::Success;
+    let error = JobStatus::Error;
     for (end, listed, code) in [
         (success, vec![success], None),
         (error, vec![success, error], None),
@@ -262,8 +264,9 @@ fn a_new_leader_resumes_what_has_begun_before_anything_else_and_whatever_the_lim
 #[test]
 fn a_queued_job_that_becomes_urgent_begins_first() {
     let mut queue = Queue::new();
-    let (first, second, third) =
-        (queue.submit(urgent(0)), queue.submit(urgent(0)), queue.submit(urgent(0)));
+    let first = queue.submit(urgent(0));
+    let second = queue.submit(urgent(0));
+    let third = queue.submit(urgent(0));
     assert_eq!(queue.next(1), [first]);
     // One that has been looked at before, and one that has not.
     let fourth = queue.submit(urgent(5));
@@ -305,7 +308,8 @@ fn a_pause_holds_back_the_jobs_above_its_watermark_until_an_earlier_rule_accepts
 #[test]
 fn a_rejected_job_ends_even_if_the_queue_has_no_room() {
     let mut queue = Queue::new();
-    let (running, queued) = (queue.submit(new_job(1)), queue.submit(new_job(1)));
+    let running = queue.submit(new_job(1));
+    let queued = queue.submit(new_job(1));
     assert_eq!(queue.next(1), [running]);
     queue.filter(0, "[]", "REJECT");
     assert_eq!(queue.next(1), [queued]);

@@ -61,7 +61,8 @@ impl Desk {
             LockChange::Hold(mode) => (name, mode),
             LockChange::Release => panic!("only what is held is restored"),
         });
-        let (job, attempt) = (JobId(job), JobAttempt(attempt));
+        let job = JobId(job);
+        let attempt = JobAttempt(attempt);
         self.step(LockEvent::Restore { job, attempt, held: held.collect() })
     }
 

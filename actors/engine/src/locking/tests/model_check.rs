@@ -94,7 +94,9 @@ impl World {
             let again = job.phase == Phase::Refused && job.restarts_left > 0;
             job.restarts_left -= u8::from(again);
             job.phase = if again { Phase::Ready } else { Phase::Done };
-            (job.next, job.held, job.journal) = (0, Locks::new(), (0, Locks::new()));
+            job.next = 0;
+            job.held = Locks::new();
+            job.journal = (0, Locks::new());
             return step(state, LockEvent::Release { job: id(index) });
         }
         match act {
@@ -143,7 +145,8 @@ fn step(state: &mut State, event: LockEvent) {
                 let known = state.jobs.get_mut(job.0 as usize - 1);
                 match known.filter(|known| known.attempt == attempt) {
                     Some(known) => {
-                        (known.phase, known.held) = (Phase::Ready, held);
+                        known.phase = Phase::Ready;
+                        known.held = held;
                         known.next += 1;
                     }
                     None => state.surprise = Some(format!("{attempt} of {job} is granted")),
@@ -176,7 +179,8 @@ fn take_over(state: &mut State) {
         job.attempt = job.attempt.next();
         job.phase = Phase::Ready;
         (job.next, job.held) = job.journal.clone();
-        let (attempt, held) = (job.attempt, job.held.clone());
+        let attempt = job.attempt;
+        let held = job.held.clone();
         step(state, LockEvent::Restore { job: id(index), attempt, held });
     }
 }

@@ -139,7 +139,8 @@ impl Pair {
     fn check_exclusion(&self) {
         for one in (1..=JOBS).map(JobId) {
             for other in (one.0 + 1..=JOBS).map(JobId) {
-                let (one, other) = (self.held(one), self.held(other));
+                let one = self.held(one);
+                let other = self.held(other);
                 let clash = one.iter().find(|has| {
                     other.iter().any(|theirs| in_the_way((has.0, *has.1), (theirs.0, *theirs.1)))
                 });
@@ -263,7 +264,8 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
 /// Nothing is had by halves: what a job holds changes only by an event that says so.
 fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
     for job in (1..=JOBS).map(JobId) {
-        let (was, is) = (before.held(job), pair.held(job));
+        let was = before.held(job);
+        let is = pair.held(job);
         let granted = effects.iter().rev().find_map(|effect| match effect {
             LockEffect::Granted { job: to, held, .. } if *to == job => Some(held.clone()),
             _ => None,
@@ -339,7 +341,8 @@ proptest! {
         }
         let mut new = Pair::default();
         for job in old.reference.jobs() {
-            let (attempt, held) = (old.reference.attempt(job), old.held(job));
+            let attempt = old.reference.attempt(job);
+            let held = old.held(job);
             let held = held.into_iter().collect();
             prop_assert_eq!(new.step(&LockEvent::Restore { job, attempt, held }), []);
             prop_assert_eq!(new.held(job), old.held(job));

@@ -164,7 +164,8 @@ impl Reference {
 
     /// Who waits, is more urgent, and wants what is in the way of what the job wants.
     pub(super) fn ahead(&self, job: JobId) -> BTreeSet<JobId> {
-        let (wants, urgency) = (self.wants(job), self.urgency(job));
+        let wants = self.wants(job);
+        let urgency = self.urgency(job);
         let in_way = |other: &JobId| {
             let others = self.wants(*other);
             self.urgency(*other) < urgency

@@ -99,7 +99,8 @@ fn nothing_below_the_highest_lock_held_may_be_asked_for() {
         "cluster/config",
     ];
     for (held, lower) in (0..order.len()).flat_map(|held| (0..held).map(move |l| (held, l))) {
-        let (held, lower) = (order[held], order[lower]);
+        let held = order[held];
+        let lower = order[lower];
         let mut desk = Desk::default();
         desk.acquire(1, &format!("{held}=x"));
         let said = desk.acquire(1, &format!("{lower}=s"));

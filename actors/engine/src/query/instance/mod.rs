@@ -47,7 +47,8 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
 /// The instances that should run, and do not as their nodes say.
 #[must_use]
 pub fn down_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
-    let (jobs, homes) = (BTreeMap::new(), Homes::default());
+    let jobs = BTreeMap::new();
+    let homes = Homes::default();
     let live =
         Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
     let is_down = |instance: &&Arc<Instance>| standing::is_down(state, live, instance);
@@ -74,7 +75,8 @@ pub fn condition<'a>(
     picture: &'a Picture,
     instance: &'a Instance,
 ) -> Condition<'a> {
-    let (jobs, homes) = (BTreeMap::new(), Homes::default());
+    let jobs = BTreeMap::new();
+    let homes = Homes::default();
     let live =
         Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
     let status = if picture.awaits(instance.primary) {

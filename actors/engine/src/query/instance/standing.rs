@@ -246,7 +246,8 @@ fn migrates(
     instance: &Instance,
     guest: &GuestReport,
 ) -> bool {
-    let (node, template) = (live.picture.node(instance.primary), instance.disk_template);
+    let node = live.picture.node(instance.primary);
+    let template = instance.disk_template;
     guest.state == GuestState::Running
         && (template.is_everywhere() || template.is_mirrored())
         && node.is_some_and(|node| node.info.live_migration.contains(&guest.hypervisor))
@@ -299,7 +300,8 @@ fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
 /// has a TCP port, or else the command, because only the daemon talks to a serial console.
 #[must_use]
 pub fn console_of(state: &ClusterState, instance: &Instance) -> serde_json::Value {
-    let (params, name) = (hvparams(state, instance), &instance.name);
+    let params = hvparams(state, instance);
+    let name = &instance.name;
     let bound = |kind, parameter| match params.get(parameter) {
         Some(ParamRef::Text(bind)) if !bind.is_empty() && !bind.starts_with('/') => {
             Some((kind, bind, instance.network_port?))

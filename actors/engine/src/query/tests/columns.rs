@@ -234,7 +234,8 @@ fn with_job() -> (View, JobId) {
     let mut view = View::new();
     view.log.now = Timestamp(2_000);
     let job = view.log.submit(new_job(2));
-    let (at, kind) = (Timestamp(9), LogKind::Message);
+    let at = Timestamp(9);
+    let kind = LogKind::Message;
     let line = JobFact::log(0, at, kind, "said".into());
     let end = JobFact::OpEnded {
         op_idx: 0,
@@ -323,7 +324,9 @@ fn columns_of_a_lock() {
 fn every_column_of_the_cluster() {
     let mut view = View::new();
     let cluster = view.log.state.cluster.as_deref().expect("a cluster").clone();
-    let (name, ctime, mtime) = (cluster.name.to_string(), cluster.ctime.0, cluster.mtime.0);
+    let name = cluster.name.to_string();
+    let ctime = cluster.ctime.0;
+    let mtime = cluster.mtime.0;
     view.cluster = Some(ClusterInfo {
         cluster,
         master: node(1),
@@ -363,7 +366,8 @@ fn every_column_of_the_cluster() {
 #[test]
 fn a_lock_that_is_only_waited_for_has_no_owner() {
     let mut view = View::new();
-    let (name, mode) = (LockName::bgl(), None);
+    let name = LockName::bgl();
+    let mode = None;
     view.locks = vec![LockRow { name, mode, owners: Vec::new(), pending: Vec::new() }];
     let table = view.table(Resource::Lock, &["mode", "owner", "pending"], &[]);
     let cells = [json!(null), json!([]), json!([])].map(Cell::Value);

@@ -81,7 +81,8 @@ fn naive(filter: &Value, row: &Row) -> Result<bool, ()> {
             _ => a >= b,
         }),
         (Value::Number(a), Value::Number(b)) => {
-            let (a, b) = (a.as_i64().ok_or(())?, b.as_i64().ok_or(())?);
+            let a = a.as_i64().ok_or(())?;
+            let b = b.as_i64().ok_or(())?;
             Ok(match operator {
                 "==" => a == b,
                 "<" => a < b,

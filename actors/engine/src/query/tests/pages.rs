@@ -98,8 +98,10 @@ fn what_no_honest_command_asks_is_refused_before_anything_is_looked_for() {
     view.log.state.instance_names.insert(tagged.name.clone(), tagged.uuid);
     view.log.state.instances.insert(tagged.uuid, tagged.into());
     let ask = |n_fields: usize, n_names: usize, field: &str| {
-        let (fields, names) = (vec![field.to_owned(); n_fields], vec!["web0".into(); n_names]);
-        let (resource, filter) = (Resource::Instance, None);
+        let fields = vec![field.to_owned(); n_fields];
+        let names = vec!["web0".into(); n_names];
+        let resource = Resource::Instance;
+        let filter = None;
         let asked = Asked { resource, fields: &fields, names: &names, filter, from: None };
         view.answer(asked).map(|table| table.rows.len()).map_err(|fault| {
             assert_eq!(fault.code, FaultCode::WrongInput);

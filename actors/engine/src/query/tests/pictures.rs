@@ -231,7 +231,8 @@ proptest! {
     fn the_picture_becomes_true_whatever_was_lost_repeated_or_late(
         actions in vec(any_action(), 0..ACTIONS),
     ) {
-        let (mut daemon, mut picture) = (Daemon::new(), Picture::default());
+        let mut daemon = Daemon::new();
+        let mut picture = Picture::default();
         let mut sent: Vec<Report> = Vec::new();
         for action in actions {
             match action {

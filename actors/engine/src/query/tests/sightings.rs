@@ -105,7 +105,9 @@ fn a_guest_that_was_stopped_on_its_node_has_not_died() {
     let mut bench = Bench::new();
     bench.say(ReportEvent::Guest(running()));
     let GuestReport { instance, name, epoch, .. } = running();
-    let (kind, end, at) = (LocalActKind::Stop, LocalActEnd::Done, Timestamp(1));
+    let kind = LocalActKind::Stop;
+    let end = LocalActEnd::Done;
+    let at = Timestamp(1);
     bench.write();
     let act = LocalAct { number: 1, at, kind, instance, name, epoch, forced: false, end };
     bench.picture.acted(node_id(1), vec![act]);

@@ -112,7 +112,8 @@ impl View {
         names: &[&str],
     ) -> Result<Table, Fault> {
         let owned = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect::<Vec<_>>();
-        let (fields, names) = (owned(fields), owned(names));
+        let fields = owned(fields);
+        let names = owned(names);
         self.answer(Asked { resource, fields: &fields, names: &names, filter: None, from: None })
     }
 

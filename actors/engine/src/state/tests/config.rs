@@ -337,7 +337,8 @@ fn an_instance_moves_under_a_higher_epoch_to_nodes_that_exist_and_stay() {
     let mut log = with_instance();
     log.config(vec![add_node(node(8))]);
     let moves = |primary, secondary: Option<u8>, epoch| {
-        let (primary, secondary) = (node_id(primary), secondary.map(node_id));
+        let primary = node_id(primary);
+        let secondary = secondary.map(node_id);
         change(
             None,
             InstanceChange::Move { primary, secondary, epoch: RunEpoch(epoch), stopped: true },

@@ -49,7 +49,8 @@ fn what_comes_and_what_goes_differs_as_a_whole() {
 fn the_cluster_itself_differs_by_field() {
     let mut log = Log::new();
     let before = log.state.clone();
-    let (object, add) = (Tagged::Cluster, vec!["a".to_owned()]);
+    let object = Tagged::Cluster;
+    let add = vec!["a".to_owned()];
     log.config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
     let expected = ("the cluster".to_owned(), "tags".to_owned(), json!([]), json!(["a"]));
     assert_eq!(different(&before, &log), [expected]);

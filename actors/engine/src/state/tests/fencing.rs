@@ -50,7 +50,8 @@ fn cluster() -> Log {
 }
 
 fn change_node(log: &mut Log, number: u8, change: NodeChange) {
-    let (node, change) = (node_id(number), Box::new(change));
+    let node = node_id(number);
+    let change = Box::new(change);
     log.config(vec![ConfigDelta::NodeChange { node, expected: None, change }]);
 }
 
@@ -197,7 +198,8 @@ fn what_every_node_could_run_is_spread_over_them() {
     let mut log = cluster();
     log.config(vec![ConfigDelta::InstanceRemove { instance: instance(1).uuid }]);
     for number in 1..=4 {
-        let (secondary, disk_template) = (None, DiskTemplate::SharedFile);
+        let secondary = None;
+        let disk_template = DiskTemplate::SharedFile;
         let shared = Instance { secondary, disk_template, ..mirrored(number) };
         log.config(vec![ConfigDelta::InstanceAdd(Box::new(shared))]);
     }

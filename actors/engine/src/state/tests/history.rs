@@ -25,7 +25,9 @@ fn archive(log: &mut Log, jobs: &[JobId]) -> Applied {
 #[test]
 fn only_jobs_that_have_ended_are_archived() {
     let mut log = Log::new();
-    let (first, open, second) = (ended(&mut log), log.submit(new_job(1)), ended(&mut log));
+    let first = ended(&mut log);
+    let open = log.submit(new_job(1));
+    let second = ended(&mut log);
     let before = log.state.jobs[&second].clone();
     let answer = archive(&mut log, &[second, open, JobId(77), first, first]);
     assert_eq!(answer, Applied::Jobs(vec![second, first]));
@@ -96,7 +98,8 @@ fn a_job_that_is_too_large_loses_its_log_first() {
     for _ in 0..3 {
         log.job(job, vec![line("x".repeat(HISTORY_RECORD_BYTES_MAX / 2))]);
     }
-    let (status, result) = (JobStatus::Success, Some("done".into()));
+    let status = JobStatus::Success;
+    let result = Some("done".into());
     log.job(job, vec![JobFact::OpEnded { op_idx: 0, status, result, fault: None }]);
     archive(&mut log, &[job]);
     let one = log.emitted.last().expect("the job");

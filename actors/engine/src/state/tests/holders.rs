@@ -156,7 +156,8 @@ fn a_change_that_was_begun_is_ended() {
 #[test]
 fn who_leaves_loses_the_vote_then_the_log() {
     let log = candidates(3);
-    let (all, requests) = (members(&[1, 2, 3], &[]), leaving(&[3]));
+    let all = members(&[1, 2, 3], &[]);
+    let requests = leaving(&[3]);
     let step = |members: &Membership| {
         log.state.next_holder_step(node_id(LEADER), &requests, members, &said(&[2, 3]))
     };

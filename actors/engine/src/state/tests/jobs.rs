@@ -149,7 +149,8 @@ fn the_oldest_finished_jobs_are_forgotten_and_unfinished_ones_never() {
 #[test]
 fn a_takeover_places_unfinished_jobs_anew_and_voids_what_the_old_leader_proposes() {
     let mut log = Log::new();
-    let (gone, open) = (log.submit(new_job(1)), log.submit(new_job(1)));
+    let gone = log.submit(new_job(1));
+    let open = log.submit(new_job(1));
     log.apply(log.cancel_command(gone));
     let late = log.job_command(open, vec![began(0)]);
     let reign = log.take_over();
@@ -225,7 +226,8 @@ fn an_opcode_that_fails_ends_those_behind_it() {
     let job = log.submit(new_job(3));
     log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
     log.job(job, vec![began(1), ended(1, JobStatus::Error)]);
-    let (success, error) = (JobStatus::Success, JobStatus::Error);
+    let success = JobStatus::Success;
+    let error = JobStatus::Error;
     assert_eq!(statuses(&log, job), [success, error, error]);
     assert_eq!(record(&log, job).status(), JobStatus::Error);
     assert!(record(&log, job).ops[2].fault.is_some());

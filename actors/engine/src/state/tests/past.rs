@@ -29,7 +29,8 @@ fn undoing_each_change_gives_the_configuration_before_it() {
         ConfigDelta::InstanceRemove { instance: instance_id(1) },
         ConfigDelta::NodeRemove { node: node_id(3) },
     ];
-    let (mut log, mut earlier) = (Log::new(), Vec::new());
+    let mut log = Log::new();
+    let mut earlier = Vec::new();
     for delta in entries {
         earlier.push(log.state.clone());
         log.config(vec![delta]);

@@ -71,7 +71,8 @@ fn any_result() -> impl Strategy<Value = StepResult> {
 }
 
 fn any_fact() -> impl Strategy<Value = JobFact> {
-    let (op_idx, seq) = (0..3_u32, 0..3_u32);
+    let op_idx = 0..3_u32;
+    let seq = 0..3_u32;
     let fault = || Fault::new(FaultCode::WrongState, "no");
     prop_oneof![
         any::<bool>().prop_map(|some| JobFact::Locks(if some { held() } else { Vec::new() })),
@@ -127,7 +128,9 @@ fn any_sight() -> impl Strategy<Value = GuestSeen> {
 
 /// A command, and whether it comes from the present reign and attempt.
 fn any_command() -> impl Strategy<Value = (Command, bool)> {
-    let (reign, attempt, job) = (ReignId(0), JobAttempt(0), (1..6_u64).prop_map(JobId));
+    let reign = ReignId(0);
+    let attempt = JobAttempt(0);
+    let job = (1..6_u64).prop_map(JobId);
     let command = prop_oneof![
         1 => (1..4_u8).prop_map(|n| Command::TakeOver { node: node_id(n) }),
         4 => (0..6_u64, vec(1..4_usize, 0..3)).prop_map(move |(request, jobs)| Command::Submit {
@@ -269,7 +272,8 @@ proptest! {
 #[test]
 fn the_hash_does_not_depend_on_the_order_in_which_things_came() {
     let add = |n| vec![ConfigDelta::InstanceAdd(Box::new(instance(n)))];
-    let (mut one, mut other) = (Log::new(), Log::new());
+    let mut one = Log::new();
+    let mut other = Log::new();
     for n in 1..=200 {
         one.config(add(n));
         other.config(add(201 - n));

@@ -23,7 +23,8 @@ fn with_instance(admin_state: AdminState) -> Log {
 
 fn seen(guest: Option<(GuestState, u64)>) -> GuestSeen {
     let guest = guest.map(|(state, epoch)| (state, RunEpoch(epoch)));
-    let (instance, node) = (instance_id(1), node_id(1));
+    let instance = instance_id(1);
+    let node = node_id(1);
     GuestSeen { node_booted: Timestamp(0), instance, node, guest, end: None, at: Timestamp(77) }
 }
 
@@ -135,8 +136,8 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
     for reports in [vec![ended(true), next], vec![GuestSeen { end: ended(true).end, ..next }]] {
         let mut log = with_instance(AdminState::Up);
         tell(&mut log, vec![seen(Some((Running, 1)))]);
-        let (instance, change) =
-            (instance_id(1), InstanceChange::Start { epoch: RunEpoch(2), remember: true });
+        let instance = instance_id(1);
+        let change = InstanceChange::Start { epoch: RunEpoch(2), remember: true };
         log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
         tell(&mut log, reports);
         let causes: Vec<_> = log.state.guests[&instance].all().map(|event| event.cause).collect();
@@ -164,7 +165,8 @@ fn a_guest_that_was_killed_on_request_keeps_its_signal() {
 fn a_guest_has_not_died_on_a_node_where_it_never_ran() {
     let mut log = with_instance(AdminState::Up);
     tell(&mut log, vec![seen(Some((Running, 1)))]);
-    let (primary, epoch) = (node_id(2), RunEpoch(2));
+    let primary = node_id(2);
+    let epoch = RunEpoch(2);
     let change = InstanceChange::Move { primary, secondary: None, epoch, stopped: false };
     let instance = instance_id(1);
     log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);

@@ -55,7 +55,8 @@ fn founded() -> Log {
 /// With authority `new` beside it, which signs.
 fn switched() -> Log {
     let mut log = founded();
-    let (authority, secret) = (authority("new"), sealed(1));
+    let authority = authority("new");
+    let secret = sealed(1);
     log.config(delta(TrustChange::AuthorityAdd { authority, secret }));
     assert_eq!(log.state.trust.bundle(), "<old><new>");
     log.config(delta(TrustChange::AuthoritySwitch { fingerprint: "new".into() }));
@@ -122,7 +123,8 @@ fn an_authority_signs_only_with_a_key_in_the_log() {
 fn while_one_authority_replaces_the_other_both_are_believed() {
     let mut log = switched();
     assert_eq!(published(&log), "<new><old>");
-    let (another, secret) = (authority("third"), sealed(1));
+    let another = authority("third");
+    let secret = sealed(1);
     let add = TrustChange::AuthorityAdd { authority: another, secret };
     let fault = log.refused(log.config_command(delta(add)));
     assert_eq!(fault.message, "the authority is already being replaced");
@@ -162,7 +164,8 @@ fn the_old_authority_is_gone_with_the_last_node_that_needed_it() {
 fn certificates_of_who_loses_rights_are_revoked_and_later_ones_are_not() {
     let mut log = Log::new();
     let revoked = |log: &Log, number| {
-        let (holder, issued) = (node_id(number).into(), log.state.revision);
+        let holder = node_id(number).into();
+        let issued = log.state.revision;
         let before = Revision(issued.0 - 1);
         let refused = |at| is_revoked(&log.state.trust.revoked, holder, at);
         assert!(!refused(issued), "issued when it was known");

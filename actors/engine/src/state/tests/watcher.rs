@@ -57,7 +57,8 @@ fn end(log: &mut Log, job: JobId) {
 /// The guest was there, and is not any more.
 fn die(log: &mut Log, epoch: u64) {
     for guest in [Some((GuestState::Running, RunEpoch(epoch))), None] {
-        let (instance, node) = (instance_id(1), node_id(1));
+        let instance = instance_id(1);
+        let node = node_id(1);
         let end = guest.is_none().then_some(GuestEnd { signal: None, is_ordered: false });
         let seen = GuestSeen { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
         let reign = log.state.reign;

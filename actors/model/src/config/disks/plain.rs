@@ -127,7 +127,8 @@ mod tests {
         for bad in bad {
             assert!(check_volume_name(bad).is_err(), "{bad}");
         }
-        let (fits, hyphens) = ("x".repeat(63), "x".repeat(62) + "-");
+        let fits = "x".repeat(63);
+        let hyphens = "x".repeat(62) + "-";
         assert_eq!(check_group_name(&fits), Ok(()));
         assert!(check_group_name(&hyphens).is_err() && check_volume_name(&hyphens).is_ok());
     }

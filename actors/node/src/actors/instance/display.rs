@@ -110,7 +110,8 @@ impl Handler<ConnectDisplay> for InstanceActor {
         reply: Reply<Result<DisplayLine, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let (env, instance) = (Arc::clone(&self.env), self.instance);
+        let env = Arc::clone(&self.env);
+        let instance = self.instance;
         let connecting = async move {
             let guest = env.find_guest(instance).await?;
             let name = guest.ok_or_else(|| refused("the guest is not running"))?.name;

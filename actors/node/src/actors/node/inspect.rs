@@ -55,7 +55,8 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
             Err(error) => return refuse(FaultCode::WrongInput, format!("path {text:?}: {error}")),
         },
     };
-    let (clock, epoch) = (WallClock::of(system), system.started_at());
+    let clock = WallClock::of(system);
+    let epoch = system.started_at();
     let mut rows = Vec::new();
     for path in paths {
         let Some(records) = system.flight(&path) else {

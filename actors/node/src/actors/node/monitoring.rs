@@ -35,7 +35,8 @@ impl NodeActor {
             return;
         }
         ctx.after(pause, move |actor, ctx| {
-            let (env, guests) = (Arc::clone(&actor.env), actor.guests());
+            let env = Arc::clone(&actor.env);
+            let guests = actor.guests();
             let measuring = async move {
                 let mut meters = BTreeMap::new();
                 for hypervisor in env.hypervisors.iter() {

@@ -149,7 +149,8 @@ impl NodeActor {
 
     /// Finds out how acts past the master ended that an earlier run did not see to their end.
     pub(crate) fn settle_local_acts(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
-        let (env, guests) = (Arc::clone(&self.env), guests.to_vec());
+        let env = Arc::clone(&self.env);
+        let guests = guests.to_vec();
         let settling = async move {
             let settle = move |journal: &Journal| {
                 for (number, end) in ends_of_open(&journal.local_acts()?, &guests) {
@@ -211,7 +212,8 @@ impl NodeActor {
         if std::mem::replace(&mut self.measuring, true) {
             return;
         }
-        let (env, guests) = (Arc::clone(&self.env), self.guests());
+        let env = Arc::clone(&self.env);
+        let guests = self.guests();
         let measure = async move { facts::node_info(&env, guests, facts::WHOLE_ANSWER).await };
         ctx.spawn_then(measure, |actor, measured, ctx| {
             actor.measuring = false;

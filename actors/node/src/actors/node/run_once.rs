@@ -130,7 +130,8 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
 }
 
 fn end_of(path: &Path) -> io::Result<String> {
-    let (mut file, mut end) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut end = Vec::new();
     let skipped = file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX);
     file.seek(SeekFrom::Start(skipped))?;
     file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end)?;
@@ -174,7 +175,8 @@ mod tests {
     #[test]
     fn no_run_begins_beside_another_one() {
         let runs = tempfile::tempdir().expect("made");
-        let (first, second) = (runs.path().join("one"), runs.path().join("two"));
+        let first = runs.path().join("one");
+        let second = runs.path().join("two");
         begin(&first).expect("recorded");
         let alive = ProcessIdentity::of(std::process::id()).expect("read");
         std::fs::write(first.join(PROCESS), serde_json::to_vec(&alive).expect("encoded"))

@@ -34,7 +34,8 @@ impl Handler<StandDown> for NodeActor {
 
 /// One failure does not keep the others running.
 async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
-    let (mut stopped, mut failure) = (Vec::new(), None);
+    let mut stopped = Vec::new();
+    let mut failure = None;
     for guest in list_all(env).await?.guests {
         tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
         match kill_guest(env, &guest).await {

@@ -37,7 +37,8 @@ impl Handler<RunShell> for NodeActor {
 
 impl Handler<PutFile> for NodeActor {
     fn handle(&mut self, piece: PutFile, reply: Reply<Result<(), Fault>>, ctx: &mut Context<Self>) {
-        let (env, attempted) = (Arc::clone(&self.env), format!("write {}", piece.path));
+        let env = Arc::clone(&self.env);
+        let attempted = format!("write {}", piece.path);
         let writing = async move {
             let written = env.on_disk("store a file", move || put(&piece)).await;
             let written = written.map_err(|error| pool_fault(&error, &attempted))?;
@@ -94,7 +95,8 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
 
 /// Both have the same length.
 fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
-    let (mut one, mut other) = (BufReader::new(File::open(one)?), File::open(other)?);
+    let mut one = BufReader::new(File::open(one)?);
+    let mut other = File::open(other)?;
     loop {
         let ours = one.fill_buf()?;
         let mut theirs = vec![0; ours.len()];
@@ -113,7 +115,8 @@ mod tests {
     use super::*;
 
     fn piece(path: &Path, transfer: u128, offset: u64, mode: Option<u32>) -> PutFile {
-        let (path, transfer) = (path.display().to_string(), Uuid::from_u128(transfer));
+        let path = path.display().to_string();
+        let transfer = Uuid::from_u128(transfer);
         PutFile { path, transfer, offset, bytes: b"ab".to_vec(), mode }
     }
 
@@ -121,7 +124,8 @@ mod tests {
     #[test]
     fn a_file_is_replaced_only_by_its_last_piece() {
         let dir = tempfile::tempdir().expect("made");
-        let (path, link) = (dir.path().join("hosts"), dir.path().join("link"));
+        let path = dir.path().join("hosts");
+        let link = dir.path().join("link");
         std::fs::write(&path, "old").expect("written");
         std::os::unix::fs::symlink(&path, &link).expect("made");
         put(&piece(&link, 1, 0, None)).expect("stored");

@@ -77,7 +77,8 @@ impl<'a> Marked<'a> {
         new: &NewBackup,
         warnings: &mut Vec<String>,
     ) -> Result<DiskSource, Failure> {
-        let (Self { uuid, disk, since }, mark) = (self, name(new, new.id));
+        let Self { uuid, disk, since } = self;
+        let mark = name(new, new.id);
         let storage = env.storage.get(disk.template())?;
         let marks = marks_of(&*storage)?;
         let mut file = if new.reads == BackupSource::Disks {
@@ -94,7 +95,8 @@ impl<'a> Marked<'a> {
             match marks.changes(disk, [&old, &mark]).await {
                 Ok(parts) => (Box::new(Parts(file, parts.into())), true),
                 Err(error) => {
-                    let (index, why) = (disk.index, ErrorChain(&error));
+                    let index = disk.index;
+                    let why = ErrorChain(&error);
                     warnings.push(format!("All of disk {index} is read: {why}"));
                     (Box::new(file), false)
                 }
@@ -109,7 +111,8 @@ pub(crate) async fn release(
     (new, disk): (&NewBackup, &Volume),
     is_complete: bool,
 ) -> Result<(), Failure> {
-    let (storage, mark) = (env.storage.get(disk.template())?, name(new, new.id));
+    let storage = env.storage.get(disk.template())?;
+    let mark = name(new, new.id);
     let Some(marks) = storage.capabilities().marks else { return Ok(()) };
     if !is_complete {
         if marks.marks(disk).await?.contains(&mark) {

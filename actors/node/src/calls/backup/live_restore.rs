@@ -37,8 +37,10 @@ pub(crate) async fn lend(
     let mut lenders = Vec::new();
     for (from, disk) in &live.disks {
         let listener = hypervisor.overlays()?.listen(live.instance, disk.uuid).await?;
-        let (repository, name, id, from) =
-            (repository.clone(), live.name.clone(), live.id, from.clone());
+        let repository = repository.clone();
+        let name = live.name.clone();
+        let id = live.id;
+        let from = from.clone();
         let start =
             move || Lender::start(Archive::open(&repository)?, (&name, id, &from), listener);
         lenders.push(backup::on_thread(env, start).await?);
@@ -48,8 +50,8 @@ pub(crate) async fn lend(
 }
 
 pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failure> {
-    let (hypervisor, files) =
-        (env.hypervisors.get(live.hypervisor)?, scratch_files(env, live.instance.0));
+    let hypervisor = env.hypervisors.get(live.hypervisor)?;
+    let files = scratch_files(env, live.instance.0);
     let scratch = files.path("scratch");
     on_thread(env, move || files.create("scratch")).await?;
     check_scratch(env).await?;
@@ -65,9 +67,10 @@ pub(crate) async fn merge(
     live: &LiveRestore,
     time: Duration,
 ) -> Result<Option<progress::Progress>, Failure> {
-    let (hypervisor, begun) = (env.hypervisors.get(live.hypervisor)?, Instant::now());
-    let (mut patience, mut last) =
-        (env.stops.patience(live.instance, DUMP_TIME), Progress::default());
+    let hypervisor = env.hypervisors.get(live.hypervisor)?;
+    let begun = Instant::now();
+    let mut patience = env.stops.patience(live.instance, DUMP_TIME);
+    let mut last = Progress::default();
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
             if std::mem::replace(&mut last, progress) != progress {

@@ -89,7 +89,9 @@ async fn of_guest(
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     // An earlier attempt may have left the guest paused, and views of another moment.
     let_go(hypervisor, new.instance, &[]).await?;
-    let (mut viewed, mut firmware, mut sources) = (Vec::new(), Vec::new(), Vec::new());
+    let mut viewed = Vec::new();
+    let mut firmware = Vec::new();
+    let mut sources = Vec::new();
     let whole = |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
@@ -103,14 +105,16 @@ async fn of_guest(
         }
     }
     let files = scratch_files(env, new.instance.0);
-    let (scratch, mark) = (files.path("scratch"), new.id.to_string());
+    let scratch = files.path("scratch");
+    let mark = new.id.to_string();
     on_thread(env, move || files.create("scratch")).await?;
     let request = ViewRequest { series, mark: &mark, scratch: &scratch, disks: &viewed };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
     let (frozen, views, contents) = capture((env, hypervisor), new, &request, firmware).await?;
     sources.extend(ids.into_iter().zip(contents).map(|(id, it)| whole(id, Box::new(it))));
     for (ViewedDisk { disk, .. }, bitmap) in viewed.into_iter().zip(views.bitmaps) {
-        let (socket, is_incremental) = (views.socket.clone(), bitmap.is_some());
+        let socket = views.socket.clone();
+        let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
         let source = Box::new(on_thread(env, connect).await?.in_pieces(views.piece_bytes));
         sources.push(DiskSource { uuid: disk, source, is_incremental });
@@ -126,7 +130,9 @@ async fn of_marks(
     warnings: &mut Vec<String>,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     let_go(hypervisor, new.instance, &[]).await?;
-    let (mut all, mut sources, mut frozen) = (Vec::new(), Vec::new(), Freeze::NotTried);
+    let mut all = Vec::new();
+    let mut sources = Vec::new();
+    let mut frozen = Freeze::NotTried;
     for disk in &new.disks {
         all.push(Marked::prepare(env, (new, base), disk).await?);
     }
@@ -175,14 +181,17 @@ pub(crate) async fn begin(
     new: &NewBackup,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Box<dyn Work>>, Failure> {
-    let (name, id, full) = (new.name.clone(), new.id, new.full);
+    let name = new.name.clone();
+    let id = new.id;
+    let full = new.full;
     let find = move || {
         let base = (!archive.has(&name, id)?).then(|| Base::of(&archive, (&name, id), full));
         Ok(base.transpose()?.map(|base| (archive, base)))
     };
     let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
     warnings.extend(base.warning.clone());
-    let (mut capture, mut sources) = (new.reads.capture(), Vec::new());
+    let mut capture = new.reads.capture();
+    let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
         let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(plain)?;
         let node = (env, &*hypervisor);
@@ -203,14 +212,16 @@ pub(crate) async fn begin(
             sources.push(of_disk(env, (new, &base), disk, warnings).await?);
         }
     }
-    let (name, config) = ((new.instance, new.name.clone(), id, capture), new.config.clone());
+    let name = (new.instance, new.name.clone(), id, capture);
+    let config = new.config.clone();
     let create = move || Create::new(archive, base, name, config, sources);
     Ok(Some(Box::new(backup::on_thread(env, create).await?)))
 }
 
 /// Closes the views, and detaches the disks that no guest uses. Returns warnings.
 pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool) -> Vec<String> {
-    let (mut warnings, mut are_snapshots) = (Vec::new(), false);
+    let mut warnings = Vec::new();
+    let mut are_snapshots = false;
     let disks = match action {
         BackupAction::Create(new) => {
             are_snapshots = new.reads == BackupSource::Snapshots;

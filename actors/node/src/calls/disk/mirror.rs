@@ -175,9 +175,12 @@ fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> Cal
 impl CallHandler for DiskAwaitSync {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (disk, begun) = (&self.disk, Instant::now());
+            let disk = &self.disk;
+            let begun = Instant::now();
             let attempted = format!("wait until {} is in sync", name_of(disk));
-            let (mut most, mut last, mut since) = (MiB(0), None, begun);
+            let mut most = MiB(0);
+            let mut last = None;
+            let mut since = begun;
             let mut reconnected = false;
             loop {
                 let MirrorState { role, in_sync, missing, trouble, .. } =
@@ -207,7 +210,8 @@ impl CallHandler for DiskAwaitSync {
                 }
                 let is_hopeless = trouble.is_some_and(|it| it != ReplicaTrouble::Disconnected);
                 if is_hopeless || since.elapsed() >= SYNC_STILL_MAX {
-                    let (disk, waited_s) = (disk.uuid, SYNC_STILL_MAX.as_secs());
+                    let disk = disk.uuid;
+                    let waited_s = SYNC_STILL_MAX.as_secs();
                     let error = match trouble {
                         Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
                         None => StorageError::NotSyncing { disk, missing, waited_s },

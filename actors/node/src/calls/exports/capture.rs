@@ -68,7 +68,8 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
     if !call.take {
         return Ok(CallOutcome::default());
     }
-    let (taken, released) = (take(env, call, hypervisor).await, release().await);
+    let taken = take(env, call, hypervisor).await;
+    let released = release().await;
     let warnings = Vec::from_iter(taken?);
     released.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
 }

@@ -73,7 +73,8 @@ async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
 
 /// The part of the old cluster.
 pub(crate) async fn serve(env: Arc<NodeEnv>, wanted: Wanted, mut stream: BulkStream) {
-    let (env, stream) = (&*env, &mut stream);
+    let env = &*env;
+    let stream = &mut stream;
     let served = async {
         let found = content(env, &wanted).await;
         say(stream, found.as_ref().err()).await?;
@@ -101,8 +102,8 @@ pub(crate) async fn connect(
 ) -> Result<(QuicLink, BulkStream), Failure> {
     let [node, address, authority, secret] =
         HANDSHAKE.map(|key| handshake.reveal(key).unwrap_or_default());
-    let (node, identity) =
-        (NodeId(node.parse()?), LinkIdentity::Joiner { authority: authority.parse()? });
+    let node = NodeId(node.parse()?);
+    let identity = LinkIdentity::Joiner { authority: authority.parse()? };
     let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;
     link.know(node, tokio::net::lookup_host(address).await?.collect());
     let header = gantry_wire::encode(&Wanted { secret: secret.to_owned(), file, compression })?;

@@ -177,7 +177,8 @@ pub(crate) async fn serve(
     dump: DumpFile,
     mut stream: BulkStream,
 ) {
-    let (env, stream) = (&*env, &mut stream);
+    let env = &*env;
+    let stream = &mut stream;
     let served = async {
         let outcome = match open(env, peer, &dump).await {
             Ok(file) if dump.is_written => {
@@ -200,7 +201,8 @@ pub(crate) async fn serve(
 }
 
 fn file_of(call: &InstanceDump, is_written: bool) -> DumpFile {
-    let (instance, file) = (call.disk.instance, call.file.clone());
+    let instance = call.disk.instance;
+    let file = call.file.clone();
     DumpFile { instance, file, is_written, compression: call.compression }
 }
 
@@ -210,7 +212,8 @@ async fn export(
     from: File,
     bytes_max: u64,
 ) -> Result<(), Failure> {
-    let (dump, oversight) = (file_of(call, true), Oversight::of(env, call));
+    let dump = file_of(call, true);
+    let oversight = Oversight::of(env, call);
     if call.keeper == env.node {
         let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
         return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, oversight)
@@ -242,7 +245,8 @@ async fn allow_read_back(size: MiB) {
 }
 
 async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
-    let (dump, oversight) = (file_of(call, false), Oversight::of(env, call));
+    let dump = file_of(call, false);
+    let oversight = Oversight::of(env, call);
     if let Some(handshake) = &call.foreign {
         let (_link, mut stream) =
             super::cross_cluster::connect(handshake, Some(dump.file), call.compression).await?;
@@ -271,7 +275,8 @@ pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
 }
 
 async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
-    let (storage, bytes) = (storage_of(env, &call.disk, attempted)?, call.size.bytes());
+    let storage = storage_of(env, &call.disk, attempted)?;
+    let bytes = call.size.bytes();
     let device = device_of(&*storage, &call.disk).await.map_err(|it| disk_fault(&it, attempted))?;
     let moved = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });

@@ -53,12 +53,15 @@ fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
 /// The small files first: a mistake in their names is noticed at once.
 fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
     let ImageSource { image, checksums, signature, .. } = source.clone();
-    let (programs, content, files) = (env.programs.clone(), env.content.clone(), files.clone());
+    let programs = env.programs.clone();
+    let content = env.content.clone();
+    let files = files.clone();
     let download = async move {
         for (part, place) in [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))]
         {
             let Some(url) = place.filter(|place| is_download(place)) else { continue };
-            let (command, files) = (curl(&url, &files, part), files.clone());
+            let command = curl(&url, &files, part);
+            let files = files.clone();
             let file = content.work("begin a download", move || Ok(files.create(part))).await??;
             if let Err(failure) = programs.run(command).await {
                 return Err(DownloadError::Curl { url: without_query(&url).to_owned(), failure });
@@ -124,12 +127,15 @@ pub(crate) async fn verify(
     source: &ImageSource,
 ) -> Result<(PathBuf, Vec<String>), Failure> {
     let find = async |place: Option<&String>, part| {
-        let (place, files, allowed) = (place.cloned(), files.clone(), env.content.images().clone());
+        let place = place.cloned();
+        let files = files.clone();
+        let allowed = env.content.images().clone();
         on_thread(env, move || place.map(|it| locate(&it, (&files, part), &allowed)).transpose())
             .await
     };
     let image = find(Some(&source.image), IMAGE).await?.unwrap_or_default();
-    let (list, mut notes) = (find(source.checksums.as_ref(), CHECKSUMS).await?, Vec::new());
+    let list = find(source.checksums.as_ref(), CHECKSUMS).await?;
+    let mut notes = Vec::new();
     if let Some(signature) = find(source.signature.as_ref(), SIGNATURE).await? {
         let keyring =
             find(source.keyring.as_ref(), "keyring").await?.ok_or("no keyring is given")?;
@@ -144,8 +150,8 @@ pub(crate) async fn verify(
     }
     let mut expected = Vec::from_iter(source.checksum.clone());
     if let Some(list) = list {
-        let (list, name) =
-            (on_thread(env, move || read_text(&list)).await?, file_name(&source.image));
+        let list = on_thread(env, move || read_text(&list)).await?;
+        let name = file_name(&source.image);
         let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
         expected.push(listed_checksum(&list, name).ok_or_else(missing)?.to_owned());
     }

@@ -70,7 +70,8 @@ async fn pack(
     variables.insert("OS_SCRIPT".into(), "create_untrusted".into());
     let text: String = variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     let place = package_dir(env, spec);
-    let (dir, target) = (place.clone(), definition.path.clone());
+    let dir = place.clone();
+    let target = definition.path.clone();
     let fill = move || {
         remove_dir(&dir)?;
         std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
@@ -106,7 +107,8 @@ async fn await_end(
     mut events: Receiver<HvEvent>,
     answers: Option<&Answers>,
 ) -> Result<(), Failure> {
-    let (begun, spec) = (Instant::now(), &call.spec);
+    let begun = Instant::now();
+    let spec = &call.spec;
     let mut patience = env.stops.patience(spec.instance, DUMP_TIME);
     let has_asked = || answers.is_none_or(Answers::was_asked);
     loop {
@@ -144,7 +146,8 @@ async fn boot(
     call: &InstanceRunHelper,
     image: PathBuf,
 ) -> Result<(), Failure> {
-    let (spec, mut answers) = (with_boot_disk(&call.spec, &image), None);
+    let spec = with_boot_disk(&call.spec, &image);
+    let mut answers = None;
     if let Some((script, _)) = &call.script {
         let package = pack(env, &spec, script).await?;
         answers = Some(Arc::new(Answers::for_helper(&spec, &script.secret, package)));
@@ -181,13 +184,15 @@ async fn end(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
         hypervisor.kill(spec.instance).await?;
     }
     env.resources_changed.notify_one();
-    let (files, dir) = (files_of(env, spec), package_dir(env, spec));
+    let files = files_of(env, spec);
+    let dir = package_dir(env, spec);
     on_thread(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
     Ok(detach_all(env, &spec.disks).await)
 }
 
 async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
-    let (spec, mut has_booted) = (&call.spec, false);
+    let spec = &call.spec;
+    let mut has_booted = false;
     let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ATTEMPTED)?;
     refuse_second(env, spec, ATTEMPTED).await?;
     let image = (ImageUuid(spec.instance.0), call.image.as_str());
@@ -195,8 +200,8 @@ async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fau
         has_booted = true;
         boot((env, hypervisor), call, image).await
     };
-    let (ran, ended) =
-        (images::with_raw(env, image, spec.instance, run).await, end(env, spec).await);
+    let ran = images::with_raw(env, image, spec.instance, run).await;
+    let ended = end(env, spec).await;
     let notes = if has_booted { last_words(hypervisor, call).await } else { Vec::new() };
     match ran.and(ended) {
         Ok(warnings) => Ok(CallOutcome { warnings, ..CallOutcome::with_notes(notes) }),

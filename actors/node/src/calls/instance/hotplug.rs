@@ -14,7 +14,8 @@ use crate::faults::{disk_fault, guest_fault};
 impl CallHandler for InstanceHotplug {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (instance, attempted) = (self.instance, "change the running guest");
+            let instance = self.instance;
+            let attempted = "change the running guest";
             let refused = |error| guest_fault(&error, attempted);
             let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
             let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {

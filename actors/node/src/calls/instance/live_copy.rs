@@ -60,7 +60,8 @@ pub(crate) async fn await_copies(
     instance: InstanceUuid,
     mut patience: Patience,
 ) -> Result<Option<Progress>, Fault> {
-    let (refused, mut last) = (|error| guest_fault(&error, ATTEMPTED), Progress::default());
+    let refused = |error| guest_fault(&error, ATTEMPTED);
+    let mut last = Progress::default();
     let copies = hypervisor.copies().map_err(refused)?;
     while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
         if std::mem::replace(&mut last, progress) != progress {
@@ -84,7 +85,8 @@ async fn begin(
     to: Option<&Receiver>,
 ) -> Result<(), Fault> {
     let refused = |error| guest_fault(&error, ATTEMPTED);
-    let (copies, mut all) = (hypervisor.copies().map_err(refused)?, Vec::new());
+    let copies = hypervisor.copies().map_err(refused)?;
+    let mut all = Vec::new();
     let tunnel = to.map(|to| Tunnel(env, call.instance, to));
     for (from, copy) in &call.disks {
         let target = match &tunnel {
@@ -148,7 +150,8 @@ async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
 impl CallHandler for InstanceCopyDisks {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (instance, refused) = (self.instance, |error| guest_fault(&error, ATTEMPTED));
+            let instance = self.instance;
+            let refused = |error| guest_fault(&error, ATTEMPTED);
             let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
             match &self.stage {
                 CopyStage::Run { to, report_after } => {

@@ -162,7 +162,8 @@ fn act_of(
     (instance, epoch): (InstanceUuid, gantry_model::ids::RunEpoch),
     forced: bool,
 ) -> LocalAct {
-    let (name, end) = (name.clone(), LocalActEnd::Open);
+    let name = name.clone();
+    let end = LocalActEnd::Open;
     LocalAct { number: 0, at: env.now(), kind, instance, name, epoch, forced, end }
 }
 
@@ -172,7 +173,9 @@ async fn recorded(
     act: LocalAct,
     effect: impl Future<Output = Result<CallOutcome, Fault>>,
 ) -> Result<Vec<String>, Fault> {
-    let (kind, instance, epoch) = (act.kind, act.instance, act.epoch);
+    let kind = act.kind;
+    let instance = act.instance;
+    let epoch = act.epoch;
     tracing::warn!(?kind, %instance, %epoch, "operating on a guest without the master");
     let begun = env.journal("begin a local action", move |journal| journal.begin_local(&act)).await;
     let number = begun.map_err(|error| error.fault("record the planned action"))?;

@@ -84,7 +84,8 @@ impl CallHandler for InstanceAccept {
             env.resources_changed.notify_one();
             match accepted {
                 Ok(endpoint) => {
-                    let (epoch, hypervisor) = (spec.epoch, spec.hvparams.kind());
+                    let epoch = spec.epoch;
+                    let hypervisor = spec.hvparams.kind();
                     let endpoint = Some(endpoint);
                     let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
                     env.arrivals.expect(spec.instance, arrival);
@@ -146,7 +147,8 @@ impl CallHandler for InstanceResume {
                 return Err(cannot_move(self.hypervisor, &attempted));
             };
             if let Some(from) = self.rest_from {
-                let (epoch, hypervisor) = (self.epoch, self.hypervisor);
+                let epoch = self.epoch;
+                let hypervisor = self.hypervisor;
                 let arrival = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
                 env.arrivals.expect(self.instance, arrival);
             }

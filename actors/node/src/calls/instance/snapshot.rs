@@ -66,9 +66,11 @@ async fn take(
     call: &InstanceSnapshot,
     disks: &[Stored<'_>],
 ) -> Result<CallOutcome, Fault> {
-    let (instance, refused) = (call.instance, |error| guest_fault(&error, TAKE));
+    let instance = call.instance;
+    let refused = |error| guest_fault(&error, TAKE);
     discard(call, disks).await?;
-    let (mut copies, mut others) = (Vec::new(), Vec::new());
+    let mut copies = Vec::new();
+    let mut others = Vec::new();
     for it in disks {
         let file = it.kept()?.prepare(it.0, call.snapshot).await;
         let file = file.map_err(it.failed("take a snapshot of"))?;
@@ -116,7 +118,8 @@ async fn take(
 }
 
 async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
-    let (instance, refused) = (call.instance, |error| guest_fault(&error, "reach the guest"));
+    let instance = call.instance;
+    let refused = |error| guest_fault(&error, "reach the guest");
     let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
     let stored = |disk| Ok(Stored(disk, disk::storage_of(env, disk, "use a snapshot")?));
     let disks = call.disks.iter().map(stored).collect::<Result<Vec<_>, Fault>>()?;

@@ -61,7 +61,8 @@ pub(crate) async fn run_as_master(
     ];
     let variables = common.iter().chain(more);
     let variables = variables.map(|(name, value)| (format!("GANETI_{name}"), value.clone()));
-    let (hook, env_of_hook) = (hook.as_str().to_owned(), variables.collect());
+    let hook = hook.as_str().to_owned();
+    let env_of_hook = variables.collect();
     let call = NodeRunHooks { hook, phase, env: env_of_hook, time: HOOKS_TIME };
     match call.act(env).await {
         Ok(outcome) => {

@@ -24,7 +24,8 @@ const RESET_AFTER: Duration = Duration::from_secs(5);
 impl CallHandler for NodeRunRestricted {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let (scripts, name) = (Arc::clone(&env.scripts), self.command.clone());
+            let scripts = Arc::clone(&env.scripts);
+            let name = self.command.clone();
             let found = env.quick("look for a command", move || scripts.restricted(&name)).await;
             let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
             let path =

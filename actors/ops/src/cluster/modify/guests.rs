@@ -21,7 +21,8 @@ pub(super) fn private_defaults(
     state: &ClusterState,
     new: &Cluster,
 ) -> Result<Vec<ConfigDelta>, Fault> {
-    let (mut deltas, mut all) = (Vec::new(), state.os_private.clone());
+    let mut deltas = Vec::new();
+    let mut all = state.os_private.clone();
     for (os, changes) in op.osparams_private_cluster.iter().flatten() {
         super::settings::check_os_name("osparams_private_cluster", os)?;
         if let Some(name) = changes.names().find(|it| image_of(os).is_some() || *it == OS_IMAGE) {

@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn user_ids_are_added_once_and_removed_from_the_middle_of_a_range() {
-        let (add_uids, remove_uids) = (Some(vec![(15, 30)]), Some(vec![(12, 12), (0, 10)]));
+        let add_uids = Some(vec![(15, 30)]);
+        let remove_uids = Some(vec![(12, 12), (0, 10)]);
         let mut pool = vec![(10, 20), (u32::MAX, u32::MAX)];
         change_uids(&ClusterSetParams { add_uids, remove_uids, ..Default::default() }, &mut pool);
         assert_eq!(pool, [(11, 11), (13, 14), (15, 30), (u32::MAX, u32::MAX)]);

@@ -54,7 +54,8 @@ pub(super) fn check(
     };
     let question = Question::can_run(guest);
     let mut reasons = Vec::new();
-    let (mut n_hosts, mut n_refusals) = (0, 0);
+    let mut n_hosts = 0;
+    let mut n_refusals = 0;
     for node in hosts(state) {
         n_hosts += 1;
         if let Err(fault) = need(facts, node, &question) {
@@ -81,7 +82,8 @@ pub(super) fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
 fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
     let nic = op.nicparams.clone().map(|nicparams| {
-        let (uuid, mac) = (NicUuid(Uuid::nil()), "aa:00:00:00:00:00".to_owned());
+        let uuid = NicUuid(Uuid::nil());
+        let mac = "aa:00:00:00:00:00".to_owned();
         Defaults::of(cluster).filled(&Nic {
             uuid,
             mac,

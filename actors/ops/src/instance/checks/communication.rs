@@ -20,7 +20,8 @@ pub(crate) fn request(state: &ClusterState, name: &InstanceName) -> Result<NicRe
              --instance-communication-network NAME` creates one",
         ));
     };
-    let (name, network) = (Some(format!("{NIC_PREFIX}{name}")), Some(OrNone(Some(network))));
+    let name = Some(format!("{NIC_PREFIX}{name}"));
+    let network = Some(OrNone(Some(network)));
     Ok(NicRequest { name, network, ip: Some(IpChoice::Pool), ..NicRequest::default() })
 }
 

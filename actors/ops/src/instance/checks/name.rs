@@ -26,7 +26,8 @@ impl NameCheck<'_> {
     }
 
     pub(crate) fn query(&self, state: &ClusterState) -> Option<(NodeUuid, FactQuery)> {
-        let (name, must_be_free) = (self.name.to_string(), self.ip_check);
+        let name = self.name.to_string();
+        let must_be_free = self.ip_check;
         Some((state.master.filter(|_| self.name_check)?, FactQuery::Host { name, must_be_free }))
     }
 
@@ -72,7 +73,8 @@ mod tests {
     // covers: C221
     #[test]
     fn an_interface_can_get_the_address_of_the_name() {
-        let (mut rig, op) = (Rig::new(), with_nics(create(), json!([{ "ip": "auto" }])));
+        let mut rig = Rig::new();
+        let op = with_nics(create(), json!([{ "ip": "auto" }]));
         assert!(rig.refusal(op.clone()).1.contains("needs a new instance with a name check"));
         rig.run(InstanceCreate { name_check: true, ..op });
         let instance = rig.state.instances.values().next().expect("created");

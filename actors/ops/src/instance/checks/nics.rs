@@ -121,7 +121,8 @@ impl Wiring<'_> {
             return Err(wrong_input("another interface of the instance has this name"));
         }
         let new_id = || NicUuid(guest::derived(self.facts, &format!("nic {number}"), 0));
-        let (uuid, network_id) = (old.map_or_else(new_id, |old| old.uuid), network.map(|n| n.uuid));
+        let uuid = old.map_or_else(new_id, |old| old.uuid);
+        let network_id = network.map(|n| n.uuid);
         let nic = Nic { uuid, mac, ip, name, network: network_id, nicparams };
         self.defaults.nic_parameters(&nic).check(ip, true).map_err(wrong_input)?;
         let is_new = old.is_none_or(|old| {

@@ -215,7 +215,9 @@ pub(super) fn new_disks(
             defaults,
         });
         let location = location.with(request.metavg.as_ref(), request.spindles);
-        let (size, mode, name) = (request.size, request.mode, request.name.clone());
+        let size = request.size;
+        let mode = request.mode;
+        let name = request.name.clone();
         Disk {
             uuid,
             instance,

@@ -313,13 +313,16 @@ impl Import {
     }
 
     fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
-        let ((repository, name), id) = (self.backup.as_ref()?, BackupId(self.stamp));
-        let (volumes, mut steps) = (plan.instance.volumes(plan.node.uuid), Vec::new());
+        let (repository, name) = self.backup.as_ref()?;
+        let id = BackupId(self.stamp);
+        let volumes = plan.instance.volumes(plan.node.uuid);
+        let mut steps = Vec::new();
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
             let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
             let (Some(from), index) = (from, disk.index) else { continue };
             let is_blank = plan.is_blank(disk, done);
-            let (instance, target) = (name.clone(), Box::new(volume.clone()));
+            let instance = name.clone();
+            let target = Box::new(volume.clone());
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
             let words = [
                 format!("restore disk {index}"),
@@ -341,7 +344,9 @@ impl Import {
         if let Some(steps) = self.restores(plan, done) {
             return steps;
         }
-        let (instance, node, keeper) = (plan.instance.uuid, plan.node.uuid, self.source.uuid);
+        let instance = plan.instance.uuid;
+        let node = plan.node.uuid;
+        let keeper = self.source.uuid;
         let volumes = plan.instance.volumes(node);
         let mut dumps = Vec::new();
         for ((disk, volume), file) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
@@ -368,7 +373,8 @@ impl Import {
         if dumps.is_empty() {
             return dumps;
         }
-        let (path, stamp) = (self.path.clone(), self.stamp);
+        let path = self.path.clone();
+        let stamp = self.stamp;
         let offer = Act::call(keeper, NodeExport::Offer { path, stamp, instance, to: node });
         let withdraw = Act::call(keeper, NodeExport::Withdraw { instance });
         let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());

@@ -46,7 +46,8 @@ pub(super) fn steps(
     dumps: &[Option<String>],
     done: &[StepRecord],
 ) -> Vec<Step> {
-    let (instance, node) = (&plan.instance, plan.node.uuid);
+    let instance = &plan.instance;
+    let node = plan.node.uuid;
     let lent = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_lent(disk));
     let lent: Vec<_> = lent.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
     let task = |(number, stage), words: [&str; 2]| {

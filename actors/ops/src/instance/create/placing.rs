@@ -74,7 +74,8 @@ fn fit_nodes(
     facts: &Facts,
 ) -> Result<Vec<String>, Fault> {
     let queries = queries(op, cluster);
-    let (mut fit, mut reasons) = (Vec::new(), Vec::new());
+    let mut fit = Vec::new();
+    let mut reasons = Vec::new();
     for node in allocator::eligible(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),

@@ -123,7 +123,8 @@ fn with_os() -> InstanceCreate {
 // covers: L42
 #[test]
 fn the_os_is_installed_over_the_image_without_the_locks_of_the_node() {
-    let (rig, op) = (Rig::new(), with_os().into());
+    let rig = Rig::new();
+    let op = with_os().into();
     let steps = crate::rig::all_steps(&op, &rig.check(&op).expect("accepted"));
     let at = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
     assert_eq!(steps[at - 1].name, "copy an image onto disk 0");
@@ -427,7 +428,8 @@ fn the_log_has_the_lines_of_ganeti() {
     assert_eq!(said(&rig, create()), expected);
     let mut op = create();
     no_image(&mut op);
-    (op.disk_template, op.disks) = (DiskTemplate::Diskless, Vec::new());
+    op.disk_template = DiskTemplate::Diskless;
+    op.disks = Vec::new();
     let expected = [
         " - INFO: No-installation mode selected, disabling startup",
         "* creating instance disks...",
@@ -526,7 +528,8 @@ fn of_two_diskless_instances_that_were_checked_together_only_one_gets_the_last_m
     let mut rig = Rig::new();
     let large = |name: &str| -> gantry_model::opcodes::OpCode {
         let mut op = InstanceCreate { start: true, ..crate::samples::diskless() };
-        (op.instance_name, op.beparams.maxmem) = (name.parse().expect("valid"), Some(1500));
+        op.instance_name = name.parse().expect("valid");
+        op.beparams.maxmem = Some(1500);
         op.into()
     };
     assert!(rig.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));

@@ -187,7 +187,8 @@ mod tests {
     // covers: S176
     #[test]
     fn the_watcher_reconnects_at_once_and_then_more_and_more_rarely() {
-        let (rig, mut watcher) = (with_drbd(), Reconnecting::default());
+        let rig = with_drbd();
+        let mut watcher = Reconnecting::default();
         let cut_off = [rig.instance().uuid].into();
         let submits = |minute: &u64| {
             !watcher.step(&rig.state, &cut_off, Timestamp(minute * 61_000_000)).is_empty()

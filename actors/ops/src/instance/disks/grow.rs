@@ -187,7 +187,8 @@ impl LogicalUnit for InstanceGrowDisk {
 
 fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Disk, Fault> {
     instance.disks.iter().find(|disk| disk.index == op.disk).ok_or_else(|| {
-        let (name, n_disks) = (&instance.name, instance.disks.len());
+        let name = &instance.name;
+        let n_disks = instance.disks.len();
         let text = format!("instance {name} has no disk {}; number of disks: {n_disks}", op.disk);
         Fault::new(FaultCode::WrongInput, text)
     })
@@ -242,7 +243,8 @@ fn record(plan: &Plan) -> Option<Step> {
     let Plan { instance, disk, recorded, .. } = plan;
     let size =
         |of: &Disk| InstanceChange::DiskSize { disk: of.uuid, size: of.size, growth: of.growth };
-    let (uuid, expected) = (instance.uuid, None);
+    let uuid = instance.uuid;
+    let expected = None;
     let undo = ConfigDelta::InstanceChange { instance: uuid, expected, change: size(recorded) };
     (disk != recorded).then(|| {
         let act = guest::change(uuid, instance.serial, size(disk));

@@ -56,7 +56,8 @@ fn outline<'a>(
     state: &'a ClusterState,
 ) -> Result<(&'a Instance, Instance), Fault> {
     let old = guest::find(state, &op.instance_name)?.as_ref();
-    let (mut new, template) = (old.clone(), old.disk_template);
+    let mut new = old.clone();
+    let template = old.disk_template;
     if old.disks.is_empty() || !template.is_allocated() {
         return Err(wrong_input(format!("disks of template {template} cannot be created")));
     }
@@ -89,7 +90,8 @@ fn outline<'a>(
         return guest::primary(state, old).and(guest::secondary(state, old)).map(|_| (old, new));
     };
     nodes.iter().try_for_each(|node| check_usable(node))?;
-    (new.primary, new.secondary) = (primary.uuid, nodes.get(1).map(|node| node.uuid));
+    new.primary = primary.uuid;
+    new.secondary = nodes.get(1).map(|node| node.uuid);
     if nodes.len() != old.nodes().count() || new.secondary == Some(new.primary) {
         let wanted = if template.is_mirrored() { "two different nodes" } else { "one node" };
         return Err(wrong_input(format!("nodes: template {template} needs {wanted}")));
@@ -124,7 +126,8 @@ fn with_choice<T>(
     (state, facts): (&ClusterState, &Facts),
     work: impl FnOnce(Choice<'_>) -> T,
 ) -> Result<T, Fault> {
-    let ((old, new), cluster) = (outline(op, state)?, guest::cluster(state)?);
+    let (old, new) = outline(op, state)?;
+    let cluster = guest::cluster(state)?;
     let request = |disk: &Disk| DiskRequest {
         size: disk.size,
         spindles: disk.location.spindles(),
@@ -137,7 +140,8 @@ fn with_choice<T>(
         tags: old.tags.clone(),
         ..InstanceCreate::new(old.name.clone(), old.disk_template)
     };
-    let (space, group) = (Space::of(&new.disks), state.group_of(old.primary));
+    let space = Space::of(&new.disks);
+    let group = state.group_of(old.primary);
     let fit = takers(state)
         .into_iter()
         .filter(|it| Some(it.group) == group && space.check(facts, it).is_ok());
@@ -289,7 +293,8 @@ impl LogicalUnit for InstanceRecreateDisks {
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
         let wipes = wipe_disks(dirty.iter().cloned(), primary);
         steps.extend(Replicas::among(dirty, primary.uuid).written(wipes));
-        let (primary, secondary) = (new.primary, new.secondary);
+        let primary = new.primary;
+        let secondary = new.secondary;
         let moved = plan.leaves.map(|(epoch, stopped)| InstanceChange::Move {
             primary,
             secondary,

@@ -127,8 +127,10 @@ fn choice<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<Choice<'a>, Fault> {
-    let (cluster, (instance, _)) = (guest::cluster(state)?, find(op, state)?);
-    let (space, mut nodes) = (Space::of(&instance.disks), targets(op, state)?);
+    let cluster = guest::cluster(state)?;
+    let (instance, _) = find(op, state)?;
+    let space = Space::of(&instance.disks);
+    let mut nodes = targets(op, state)?;
     nodes.retain(|it| facts.answer(it.uuid, &Question::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
     nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
@@ -233,7 +235,8 @@ impl LogicalUnit for InstanceReplaceDisks {
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let (old, keeps_old) = (&plan.instance, !self.early_release);
+        let old = &plan.instance;
+        let keeps_old = !self.early_release;
         let mut script = Script::saying(plan.lines.clone());
         script.add_all(match &plan.work {
             Work::Nothing => Vec::new(),
@@ -284,7 +287,8 @@ fn renewal(
         all.iter().try_for_each(|it| need(facts, node, &Question::mirror(it.clone())).map(drop))?;
         Ok(all.failed(facts).iter().map(|disk| disk.index).collect())
     };
-    let (here, there) = (failed_on(primary)?, failed_on(secondary)?);
+    let here = failed_on(primary)?;
+    let there = failed_on(secondary)?;
     let all = instance.disks.iter().map(|disk| disk.index);
     if let Some(index) = op.disks.iter().find(|index| **index as usize >= instance.disks.len()) {
         return Err(wrong_input(format!("disks: instance {} has no disk {index}", instance.name)));
@@ -337,7 +341,8 @@ fn renewal_steps(
         Replicas::among(chosen.collect(), node)
     };
     let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
-    let (target, source) = (on(node, disks), on(other, disks));
+    let target = on(node, disks);
+    let source = on(other, disks);
     let (lost, intact): (Vec<u32>, Vec<u32>) = disks.iter().partition(|it| failed.contains(it));
     // Connected, the source learns whether it is the one that is behind.
     let connects = on(node, &intact).change(&ReplicaChange::Connect);
@@ -380,7 +385,8 @@ fn new_secondary(
             chosen.into_iter().next().unwrap_or_else(|| old.name.clone())
         }
     };
-    let (primary, target) = (guest::primary(state, instance)?, node::find(state, &name)?);
+    let primary = guest::primary(state, instance)?;
+    let target = node::find(state, &name)?;
     if instance.nodes().any(|own| own == target.uuid) {
         let role = if target.uuid == old.uuid { "already the secondary" } else { "the primary" };
         return Err(wrong_input(format!("The specified node is {role} node of the instance")));

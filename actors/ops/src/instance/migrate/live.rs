@@ -102,7 +102,8 @@ pub(super) fn check(
     let free = guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), least)?;
     let shrinks_to = free.filter(|free| *free < used);
     let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
-    let (places, dimms) = (movable.places.clone(), movable.dimms.clone());
+    let places = movable.places.clone();
+    let dimms = movable.dimms.clone();
     notes.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.wanted_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
     if let Some(why) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {

@@ -321,7 +321,8 @@ fn a_guest_gets_the_processors_that_all_hosts_of_its_group_have() {
         for (number, level) in (1..).zip(levels) {
             let node = rig.state.nodes.get_mut(&node_id(number)).expect("a node");
             let node = std::sync::Arc::make_mut(node);
-            (node.cpu_level, node.vm_capable) = (level, number > 1 || last_is_host);
+            node.cpu_level = level;
+            node.vm_capable = number > 1 || last_is_host;
         }
         let spec = guest::spec(&rig.state, rig.instance(), RunEpoch(2)).expect("complete");
         assert_eq!(spec.cpu_level, expected, "{levels:?}");

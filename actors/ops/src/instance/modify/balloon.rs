@@ -30,7 +30,8 @@ pub(super) fn change(
         ))
     })?;
     let spec = guest::spec(state, &plan.new, plan.new.run_epoch)?;
-    let (least, most) = (memory::least(state, &plan.new), spec.memory);
+    let least = memory::least(state, &plan.new);
+    let most = spec.memory;
     if wanted.0 == 0 || wanted > most || (wanted < least && !op.force) {
         return Err(wrong_input(format!(
             "runtime_mem: instance {} must have between {least} (minmem) and {most} (maxmem), not \
@@ -59,7 +60,8 @@ pub(super) fn below_minimum(
 ) -> Option<String> {
     let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch).ok());
     let given_up = old?.memory.0.saturating_sub(plan.running_memory.0);
-    let (has, least) = (new?.memory.0.saturating_sub(given_up), memory::least(state, &plan.new));
+    let has = new?.memory.0.saturating_sub(given_up);
+    let least = memory::least(state, &plan.new);
     let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
     (matters && given_up > 0 && has < least.0).then(|| {
         format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", least.0)
@@ -68,7 +70,8 @@ pub(super) fn below_minimum(
 
 /// The step that changes the memory which the guest uses on its primary node.
 pub(crate) fn step(instance: &Instance, memory: MiB) -> Step {
-    let (hypervisor, change) = (instance.hypervisor(), Hotplug::Balloon(memory));
+    let hypervisor = instance.hypervisor();
+    let change = Hotplug::Balloon(memory);
     let call = InstanceHotplug { instance: instance.uuid, hypervisor, change };
     Step::new(format!("set the guest's memory to {memory}"), Act::call(instance.primary, call))
 }

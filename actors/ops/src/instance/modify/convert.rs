@@ -78,7 +78,8 @@ fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instan
             return Err(wrong_input("The secondary node cannot be the primary node"));
         }
     }
-    let (disk_template, secondary) = (template, secondary.map(|node| node.uuid));
+    let disk_template = template;
+    let secondary = secondary.map(|node| node.uuid);
     let mut new = Instance { disk_template, secondary, ..Instance::clone(old) };
     for disk in &mut new.disks {
         disk.location = locate((op, state), (old, disk), template)?;
@@ -95,7 +96,9 @@ fn locate(
     let own = old.disks.get(disk.index as usize).map(|it| it.location.logical_volumes());
     let kept = own.and_then(|all| all.first().copied()).filter(|_| is_in_place(old, template));
     let pool = kept.map_or((template.rules().pool)(defaults.cluster), |(group, _)| group);
-    let (uuid, index, instance) = (disk.uuid, disk.index, &old.name);
+    let uuid = disk.uuid;
+    let index = disk.index;
+    let instance = &old.name;
     let request = DiskRequest {
         size: disk.size,
         ext_params: op.ext_params.clone(),
@@ -184,7 +187,8 @@ pub(super) fn change(
     }
     plan.show("disk_template", new.disk_template);
     plan.new = Instance { disks: new.disks, ..plan.new.clone() };
-    (plan.new.disk_template, plan.new.secondary) = (new.disk_template, new.secondary);
+    plan.new.disk_template = new.disk_template;
+    plan.new.secondary = new.secondary;
     Ok(())
 }
 
@@ -223,7 +227,8 @@ fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Pl
 }
 
 fn by_copy(new: &Instance, plan: &mut Plan) {
-    let (old, node) = (&plan.old, plan.old.primary);
+    let old = &plan.old;
+    let node = plan.old.primary;
 
     if plan.switches {
         return;
@@ -234,7 +239,8 @@ fn by_copy(new: &Instance, plan: &mut Plan) {
         return;
     }
     for (from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {
-        let (index, template) = (disk.index, new.disk_template);
+        let index = disk.index;
+        let template = new.disk_template;
 
         let copy =
             Step::new(format!("copy disk {index}"), Act::call(node, DiskCopy { disk, from }));

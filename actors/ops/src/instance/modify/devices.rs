@@ -78,7 +78,8 @@ pub(super) fn change_nics(
     plan: &mut Plan,
 ) -> Result<(), Fault> {
     let defaults = guest::defaults(state, plan.old.primary)?;
-    let (instance, conflicts_check) = (Some(plan.old.uuid), op.conflicts_check);
+    let instance = Some(plan.old.uuid);
+    let conflicts_check = op.conflicts_check;
     let wiring = Wiring { state, facts, defaults, instance, conflicts_check };
     let talks = op.instance_communication.map(|it| communication::change(state, &plan.old, it));
     let talks = talks.transpose()?.flatten();

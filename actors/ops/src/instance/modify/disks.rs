@@ -86,7 +86,8 @@ fn needed<'a>(
     instance: &Instance,
     cluster: &'a Cluster,
 ) -> impl Iterator<Item = (&'a str, MiB, Question<MiB>)> + use<'a> {
-    let (mut needed, template) = (BTreeMap::new(), new_template(op, instance, cluster));
+    let mut needed = BTreeMap::new();
+    let template = new_template(op, instance, cluster);
     let takes_room = template.rules().kind != DiskKind::Record;
     for change in op.disks.iter().filter(|it| takes_room && it.action == DeviceAction::Add) {
         let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
@@ -122,7 +123,8 @@ pub(super) fn change(
     let template = new_template(op, &plan.old, defaults.cluster);
     for (number, change) in (0..).zip(&op.disks) {
         let known: Vec<_> = plan.new.disks.iter().map(|it| (it.name.as_ref(), it.uuid.0)).collect();
-        let (at, values) = (position("disk", change, &known)?, &change.values);
+        let at = position("disk", change, &known)?;
+        let values = &change.values;
         plan.touched.push(format!("disk/{at}"));
         let (verb, disk) = match change.action {
             DeviceAction::Add => {
@@ -139,7 +141,8 @@ pub(super) fn change(
                 continue;
             }
         };
-        let (size, mode) = (disk.size.0, disk.mode.as_str());
+        let size = disk.size.0;
+        let mode = disk.mode.as_str();
         plan.show(format!("disk/{at}"), format!("{verb}:size={size},mode={mode}"));
         plan.new.disks.insert(at, disk);
     }
@@ -161,7 +164,8 @@ fn modify(values: &DiskValues, at: usize, plan: &mut Plan) {
 }
 
 fn take_out(at: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
-    let (disk, old) = (plan.new.disks.remove(at), &plan.old);
+    let disk = plan.new.disks.remove(at);
+    let old = &plan.old;
     if keeps_data {
         if disk.growth.is_some() || old.disks.iter().all(|it| it.uuid != disk.uuid) {
             let text = format!("disk {at} cannot be detached while it is being created or grown");
@@ -240,10 +244,12 @@ fn new_disk(
         let text = format!("a disk of template {template} needs an instance with a secondary node");
         return Err(wrong_input(text));
     }
-    let (size, vg) = (values.size.unwrap_or_default(), values.vg.clone());
+    let size = values.size.unwrap_or_default();
+    let vg = values.vg.clone();
     let mut request =
         DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
-    (request.metavg, request.spindles) = (values.metavg.clone(), values.spindles);
+    request.metavg = values.metavg.clone();
+    request.spindles = values.spindles;
     // Unless others are given, the provider and the parameters are those of the first disk.
     if op.ext_params.is_empty()
         && let Some(first) = instance.disks.first()
@@ -251,8 +257,8 @@ fn new_disk(
         request.ext_params = first.location.provider_options();
     }
     check_disk(template, at, &request)?;
-    let (index, pool) =
-        (u32::try_from(at).unwrap_or(u32::MAX), pool(values, template, defaults.cluster));
+    let index = u32::try_from(at).unwrap_or(u32::MAX);
+    let pool = pool(values, template, defaults.cluster);
     // A file goes beside the others, which may be in a directory of the instance's choice.
     let first = instance.disks.first().map(|first| first.location.pool());
     let below = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
@@ -322,7 +328,8 @@ fn check_disks(
     }
     for (pool, needed, room) in needed(op, old, guest::cluster(state)?) {
         for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
-            let (free, node) = (need(facts, node, &room)?, &node.name);
+            let free = need(facts, node, &room)?;
+            let node = &node.name;
             if *free < needed {
                 return Err(crate::steps::links::no_room(
                     (old.disk_template, pool),

@@ -27,7 +27,8 @@ pub(super) struct Plug {
 /// All changes, removals first, so that their places are free again.
 pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
     let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
-    let (old, new) = (old?, new?);
+    let old = old?;
+    let new = new?;
     let is_in = |nic: &Nic, all: &[Nic]| {
         all.iter().any(|it| *it == Nic { name: it.name.clone(), ..nic.clone() })
     };
@@ -48,7 +49,8 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     }
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
         let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
-        let (nic, variables) = (nic.clone(), variables.unwrap_or_default());
+        let nic = nic.clone();
+        let variables = variables.unwrap_or_default();
         add("nic", index, Hotplug::AddNic { nic, index, variables });
     }
     if let HvParams::Kvm(params) = &old.hvparams {
@@ -71,7 +73,8 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
         Hotplug::Vcpus(vcpus) => format!("give the guest {vcpus} virtual CPUs"),
         Hotplug::Memory(memory) | Hotplug::Balloon(memory) => format!("give the guest {memory}"),
     };
-    let (instance, hypervisor) = (plan.old.uuid, plan.old.hypervisor());
+    let instance = plan.old.uuid;
+    let hypervisor = plan.old.hypervisor();
     let call = |change| Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
     let undo = match change {
         Hotplug::RemoveDisk(disk) => Some(call(Hotplug::AddDisk(disk.clone()))),

@@ -31,7 +31,8 @@ pub(super) fn change(
     plan: &mut Plan,
 ) -> Result<(), Fault> {
     let Some(name) = &op.pnode else { return Ok(()) };
-    let (target, old) = (node::find(state, name)?, &plan.old);
+    let target = node::find(state, name)?;
+    let old = &plan.old;
     if target.uuid == old.primary || old.secondary.is_some() {
         let text = "pnode: must be another node, and the instance must not have a secondary one";
         return Err(wrong_input(text));
@@ -50,7 +51,8 @@ pub(super) fn change(
         Err(fault) if op.force => plan.lines.push(format!(" - WARNING: {}", fault.one_line())),
         checked => checked.map(drop)?,
     }
-    (plan.new.primary, plan.new.run_epoch) = (target.uuid, state.next_epoch(old));
+    plan.new.primary = target.uuid;
+    plan.new.run_epoch = state.next_epoch(old);
     if plan.node.offline {
         plan.before.extend(fence::steps(old, target.uuid));
     } else {

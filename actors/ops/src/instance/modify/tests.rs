@@ -202,7 +202,8 @@ fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
     use crate::samples::disks::{convert, with_stopped};
     let mut rig = with_stopped(DiskTemplate::Plain);
     let data = |rig: &Rig| rig.instance().disks[0].location.to_string();
-    let (volume, disk) = (data(&rig), rig.instance().disks[0].uuid);
+    let volume = data(&rig);
+    let disk = rig.instance().disks[0].uuid;
     // LVM has rounded it up, and the guest may have written to the end.
     rig.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
     rig.run(convert(DiskTemplate::Drbd));

@@ -74,7 +74,8 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
     let public = op.osparams.iter().flatten();
     plan.new.osparams_private =
         changed_private(&plan.new.osparams_private, public, &op.osparams_private);
-    let (new, secret) = (&plan.new, SecretParams::default());
+    let new = &plan.new;
+    let secret = SecretParams::default();
     let all = OsParams::new(&new.osparams, &new.osparams_private, &secret);
     all.check().and_then(|()| all.check_owner(&new.os))
 }

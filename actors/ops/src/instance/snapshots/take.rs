@@ -49,7 +49,8 @@ impl LogicalUnit for InstanceTakeSnapshot {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {
         let instance = guest::find(state, &self.instance_name)?.as_ref();
-        let (template, owner) = (instance.disk_template, &instance.name);
+        let template = instance.disk_template;
+        let owner = &instance.name;
         if !template.has_snapshots() {
             let able = DiskTemplate::ALL.into_iter().filter(|it| it.has_snapshots());
             let able = able.map(DiskTemplate::as_str).collect::<Vec<_>>().join(", ");

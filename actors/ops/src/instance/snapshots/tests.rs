@@ -55,7 +55,8 @@ fn nothing_replaces_a_disk_that_has_snapshots() {
 
 #[test]
 fn an_interrupted_revert_keeps_the_instance_down_until_it_is_repeated() {
-    let (mut rig, revert) = (with_snapshot(), on_snapshot("REVERT", "old"));
+    let mut rig = with_snapshot();
+    let revert = on_snapshot("REVERT", "old");
     interrupt(&mut rig, &revert, 2);
     for op in [startup().into(), on_snapshot("TAKE", "new"), on_snapshot("REMOVE", "old")] {
         assert!(refusal(&rig, op).contains("only partly reverted"));
@@ -73,9 +74,10 @@ fn a_snapshot_whose_removal_has_begun_cannot_be_used() {
 
 #[test]
 fn a_snapshot_that_fails_is_forgotten_and_its_job_fails() {
-    let (mut rig, op) = (with_stopped(File), on_snapshot("TAKE", "a"));
-    let (plan, full) =
-        (rig.check(&op).expect("possible"), Fault::new(FaultCode::WrongState, "full"));
+    let mut rig = with_stopped(File);
+    let op = on_snapshot("TAKE", "a");
+    let plan = rig.check(&op).expect("possible");
+    let full = Fault::new(FaultCode::WrongState, "full");
     let mut journal: Vec<StepRecord> = Vec::new();
     let fault = loop {
         match crate::next(&op, &plan, &journal) {

@@ -57,7 +57,8 @@ impl Again {
             let text = NodeTermsError::CapableWitness.to_string();
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
-        let (role, witness) = (node.role(), node.is_witness());
+        let role = node.role();
+        let witness = node.is_witness();
         Ok(Self { node: node.uuid, role, witness, change })
     }
 
@@ -181,7 +182,8 @@ mod tests {
     fn a_node_that_was_out_of_use_is_in_use_and_keeps_its_parameters() {
         let (mut rig, op) = with_change(NodeChange::default());
         rig.change_node(2, |node| {
-            (node.offline, node.master_capable) = (true, false);
+            node.offline = true;
+            node.master_capable = false;
             node.ndparams.ssh_port = Some(2222);
         });
         rig.run(op);

@@ -58,7 +58,9 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
         return Ok(());
     }
     names.sort_unstable();
-    let (name, n_guests, more) = (&node.name, names.len(), names.len().saturating_sub(NAMED_MAX));
+    let name = &node.name;
+    let n_guests = names.len();
+    let more = names.len().saturating_sub(NAMED_MAX);
     names.truncate(NAMED_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let text = format!(
@@ -106,7 +108,9 @@ fn check_copy(
     if runs.is_some_and(|report| report.state != GuestState::Shutdown) {
         return Ok(());
     }
-    let (name, node, home) = (&instance.name, &node.name, &home.name);
+    let name = &instance.name;
+    let node = &node.name;
+    let home = &home.name;
     let text = format!(
         "Instance {name} should run on node {home}, but runs only on node {node}. Bringing {node} \
          online would kill it. Shut it down cleanly first with `gnt-instance shutdown {name}`, \

@@ -130,7 +130,8 @@ fn a_machine_that_cannot_be_asked_is_said_and_the_others_are_asked() {
 
 #[test]
 fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
-    let (rig, op) = (with_silence(), prove_off().into());
+    let rig = with_silence();
+    let op = prove_off().into();
     // Many managements refuse to switch off what is off.
     let (steps, answer) = goes(&rig, &op, &[fails(), says(true), says(false)]);
     assert_eq!(answer, Ok(json!([[[0, "node2"], [0, null]]])));

@@ -15,7 +15,9 @@ use crate::rig::{Rig, all_steps, journal, node_id, node_name};
 use crate::samples::{create, repair_storage, with_volumes};
 
 fn volume(device: &str, name: &str, partial: bool) -> VolumeReport {
-    let (device, group, name) = (device.into(), "vg0".into(), name.into());
+    let device = device.into();
+    let group = "vg0".into();
+    let name = name.into();
     VolumeReport { device, group, name, size: MiB(4), partial }
 }
 

@@ -187,7 +187,8 @@ fn ratios(wanted: &InstancePolicy) -> described::Policy {
             n_nics: value,
             spindle_use: value,
         };
-        (bounds.min, bounds.max) = (all(0), all(i64::MAX));
+        bounds.min = all(0);
+        bounds.max = all(i64::MAX);
     }
     policy.vcpu_ratio = wanted.vcpu_ratio.0 as f64 / 1000.0;
     policy.spindle_ratio = wanted.spindle_ratio.0 as f64 / 1000.0;

@@ -95,8 +95,8 @@ impl Choice<'_> {
             // Of failed instances it only gives the names.
             Wanted::Many(_) => Answered::Many(Vec::deserialize(&result[0])?, Vec::new()),
             _ => {
-                let (moved, failed) =
-                    (Vec::deserialize(&result[0])?, Vec::deserialize(&result[1])?);
+                let moved = Vec::deserialize(&result[0])?;
+                let failed = Vec::deserialize(&result[1])?;
                 Answered::Moved(moved, failed, Vec::new())
             }
         })

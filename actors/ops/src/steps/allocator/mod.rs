@@ -367,8 +367,8 @@ impl Choice<'_> {
             Wanted::Other(instance) => {
                 let idx = position(description, instance)?;
                 let described = description.instance(idx);
-                let (primary, from) =
-                    (described.primary, described.secondary.unwrap_or(described.primary));
+                let primary = described.primary;
+                let from = described.secondary.unwrap_or(described.primary);
                 // There is no other way to say that they are not fit.
                 for (at, node) in description.nodes.iter_mut().enumerate() {
                     let is_own = [primary, from].contains(&NodeIdx::of(at));

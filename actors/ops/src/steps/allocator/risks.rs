@@ -35,7 +35,8 @@ pub(crate) fn risks<'a>(
     let mut all = BTreeMap::new();
     for (at, group) in state.groups.values().enumerate().filter(|(_, group)| wanted(group)) {
         let takers = state.nodes_in(group.uuid).filter(|node| super::takes_instances(node));
-        let (is_lone, scope) = (takers.count() < 2, prepared.nodes_of(GroupIdx::of(at)));
+        let is_lone = takers.count() < 2;
+        let scope = prepared.nodes_of(GroupIdx::of(at));
         for &node in &scope {
             let tags = prepared.exclusion_tags(&layout, node).into_iter();
             let risk = Risk {

@@ -27,7 +27,8 @@ fn run_all(rig: &mut Rig, op: OpCode) -> Vec<&'static str> {
 // covers: O30
 #[test]
 fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
-    let (mut stopped, mut dead) = (with_movable(), with_movable());
+    let mut stopped = with_movable();
+    let mut dead = with_movable();
     stopped.run(shutdown());
     dead.nodes.lose_power(node_id(2));
     dead.silent.insert(node_id(2));

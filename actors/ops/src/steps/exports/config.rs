@@ -45,7 +45,8 @@ pub(crate) fn of_instance(
     instance: &Instance,
     now: Timestamp,
 ) -> Result<ExportConfig, Fault> {
-    let (cluster, mut config) = (guest::cluster(state)?, ExportConfig::default());
+    let cluster = guest::cluster(state)?;
+    let mut config = ExportConfig::default();
     config.set(EXPORT, "version", 0);
     config.set(EXPORT, "timestamp", now.0 / 1_000_000);
     config.set(EXPORT, "id", now.0);
@@ -163,7 +164,8 @@ pub(crate) fn fill(
         return Err(invalid("version", version));
     }
     let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
-    let (mut op, mut warnings) = (given.clone(), Vec::new());
+    let mut op = given.clone();
+    let mut warnings = Vec::new();
     let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
     let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
     let config = &if found.is_signed {
@@ -219,7 +221,8 @@ fn fill_hypervisor(
     let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
     op.hypervisor = op.hypervisor.or(exported);
     let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
-    let (mut own, mut unknown) = (HvOverrides::none(kind), Vec::new());
+    let mut own = HvOverrides::none(kind);
+    let mut unknown = Vec::new();
     let defaults = own.over(inherited);
     for section in [UNCHANGED, HYPERVISOR] {
         for (name, text) in config.section(section) {
@@ -253,7 +256,8 @@ fn fill_backend(
     config: &ExportConfig,
     cluster: &Cluster,
 ) -> Result<(), Fault> {
-    let (given, defaults) = (op.beparams.rows(), cluster.beparams.rows());
+    let given = op.beparams.rows();
+    let defaults = cluster.beparams.rows();
     for name in BackendOverrides::names().filter(|name| !given.contains_key(name)) {
         let old = || config.get(INSTANCE, "memory").filter(|_| name.ends_with("mem"));
         let found = config.get(BACKEND, name).or(config.get(INSTANCE, name)).or_else(old);
@@ -298,7 +302,8 @@ fn fill_nics(
         let key = |name: &str| format!("nic{index}_{name}");
         let Some(mac) = read::<String>(config, &key("mac"))? else { break };
 
-        let (ip, name) = (read(config, &key("ip"))?, read(config, &key("name"))?);
+        let ip = read(config, &key("ip"))?;
+        let name = read(config, &key("name"))?;
         let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
         // Nothing depends on that address, and another cluster has given out the same ones.
@@ -308,7 +313,8 @@ fn fill_nics(
             nic.ip = Some(IpChoice::Pool);
         }
         if nic.network.is_none() {
-            let (usual, all) = (&cluster.nicparams, !op.identify_defaults);
+            let usual = &cluster.nicparams;
+            let all = !op.identify_defaults;
             let mode = read(config, &key("mode"))?;
             nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
             nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
@@ -365,7 +371,8 @@ fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
     let needed = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
     let exported = |index| {
         let key = |name: &str| format!("disk{index}_{name}");
-        let (size, name) = (MiB(needed(&key("size"))?), read(config, &key("name"))?);
+        let size = MiB(needed(&key("size"))?);
+        let name = read(config, &key("name"))?;
         let mode = read::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
         Ok(Exported {
             disk: DiskRequest { size, mode, name, ..DiskRequest::default() },
@@ -397,7 +404,8 @@ fn check_dump(
     is_raw: bool,
     found: &FoundExport,
 ) -> Result<(), DumpError> {
-    let (file, size) = (&old.file, old.disk.size);
+    let file = &old.file;
+    let size = old.disk.size;
     let bytes =
         *found.dump_bytes.get(file).ok_or_else(|| DumpError::Missing { file: file.clone() })?;
     let whole = size.0.saturating_mul(1 << 20);

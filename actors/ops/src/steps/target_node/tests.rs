@@ -153,7 +153,8 @@ fn all_nodes_are_locked_until_one_is_chosen() {
 fn a_clean_up_finds_the_guest_on_any_node() {
     for node in [1, 2, 3].map(node_id) {
         let mut rig = shared();
-        let (id, epoch) = (rig.instance().uuid, rig.instance().run_epoch);
+        let id = rig.instance().uuid;
+        let epoch = rig.instance().run_epoch;
         if rig.nodes.places.insert(id, node) != Some(node) {
             rig.nodes.guests.get_mut(&id).expect("it runs").epoch = epoch.next();
         }

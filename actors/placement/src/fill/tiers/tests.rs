@@ -99,9 +99,12 @@ proptest! {
             let usual = group.policy.bounds[0];
             group.policy.bounds = bounds.iter().map(|(a, b)| {
                 let mut bounds = usual;
-                (bounds.min.memory_mib, bounds.max.memory_mib) = (a.0.min(b.0), a.0.max(b.0));
-                (bounds.min.disk_mib, bounds.max.disk_mib) = (a.1.min(b.1), a.1.max(b.1));
-                (bounds.min.n_cpus, bounds.max.n_cpus) = (a.2.min(b.2), a.2.max(b.2));
+                bounds.min.memory_mib = a.0.min(b.0);
+                bounds.max.memory_mib = a.0.max(b.0);
+                bounds.min.disk_mib = a.1.min(b.1);
+                bounds.max.disk_mib = a.1.max(b.1);
+                bounds.min.n_cpus = a.2.min(b.2);
+                bounds.max.n_cpus = a.2.max(b.2);
                 bounds
             }).collect();
         }

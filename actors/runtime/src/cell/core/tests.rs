@@ -89,7 +89,8 @@ impl Rig {
         let config = SystemConfig { node: NodeId(Uuid::nil()), boot: BootId(Uuid::nil()) };
         let system = System::new(platform.clone(), config);
         let path = ActorPath::new("/counter").expect("a path");
-        let (options, now) = (SpawnOptions::default(), platform.clock().now());
+        let options = SpawnOptions::default();
+        let now = platform.clock().now();
         let facts = Facts::new(path, Counter::KIND, 1, &options, now, platform.pace());
         let mailbox = Arc::new(Mailbox::new(facts, Arc::new(Counter::protocol())));
         let lifetime = Lifetime { supervision: Supervision::default(), passivate_after: None };
@@ -108,7 +109,8 @@ impl Rig {
             Act::Send => self.push(|_| ()),
             Act::Flood => (0..=TURNS_PER_POLL).for_each(|_| self.push(|_| ())),
             Act::SendTwice => {
-                let (mailbox, handled) = (self.mailbox.clone(), self.handled.clone());
+                let mailbox = self.mailbox.clone();
+                let handled = self.handled.clone();
                 self.push(move |_| {
                     assert!(mailbox.push(letter(&handled, |_| ())).is_ok(), "there is room");
                 });

@@ -33,7 +33,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let names: Vec<&str> = all_names(&setup.args).collect();
     ctx.hint_if_interrupted =
         Some(format!("remove what is left of {} with `gnt-instance remove`", names.join(", ")));
-    let (mut phases, mut burnt) = (Vec::new(), Ok(()));
+    let mut phases = Vec::new();
+    let mut burnt = Ok(());
     for phase in PHASES.iter().filter(|phase| !(phase.is_off)(&setup.args)) {
         match run_phase(ctx, &setup, phase).await {
             Ok(outcome) => phases.push(outcome),
@@ -157,7 +158,8 @@ async fn subjects(
     args: &Args,
 ) -> Result<(Vec<Subject>, Option<String>), CommandError> {
     let instances: Vec<PlacedInstance> = ctx.client().await?.list(&[]).await?;
-    let (mut all, mut down) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut down = None;
     for (number, name) in args.names.iter().enumerate() {
         let found = instances.iter().find(|instance| instance.name == *name);
         let problem = match found.map(|instance| instance.status) {
@@ -184,7 +186,8 @@ async fn run_phase(
     setup: &Setup,
     phase: &Phase,
 ) -> Result<Value, CommandError> {
-    let (begun, (all, _)) = (Instant::now(), subjects(ctx, &setup.args).await?);
+    let begun = Instant::now();
+    let (all, _) = subjects(ctx, &setup.args).await?;
     let ops = |it: &Subject| Ok((it.name.clone(), (phase.ops)(setup, it)?));
     let jobs = match all.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
         Ok(jobs) => jobs,
@@ -238,7 +241,8 @@ async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), Command
     }
     for name in args.names.iter().filter(|_| args.http_check) {
         let address = format!("http://{name}");
-        let (until, mut why) = (Instant::now() + args.net_timeout.into(), "no answer".to_owned());
+        let until = Instant::now() + args.net_timeout.into();
+        let mut why = "no answer".to_owned();
         loop {
             match timeout_at(until, http_get(&address, "/hostname.txt")).await {
                 Ok(Ok(text)) if text.trim_ascii() == name.as_str().as_bytes() => break,

@@ -262,7 +262,8 @@ impl Setup {
 
     fn export(&self, it: &Subject) -> Ops {
         self.has_data()?;
-        let (node, timeout) = (self.other_node(it).unwrap_or(&it.primary), self.timeout());
+        let node = self.other_node(it).unwrap_or(&it.primary);
+        let timeout = self.timeout();
         let export =
             json!({ "target_node": node, "shutdown_timeout": timeout, "long_sleep": true });
         let mut import = self.create(it);

@@ -95,7 +95,8 @@ impl GroupPolicyArgs {
                 CommandError::argument(format!("--ipolicy-disk-templates: {error}"))
             })
         };
-        let (sizes, names) = (&self.ipolicy_bounds_specs, &self.ipolicy_disk_templates);
+        let sizes = &self.ipolicy_bounds_specs;
+        let names = &self.ipolicy_disk_templates;
         let change = GroupPolicyChange {
             minmax: sizes.as_deref().map(|text| or_default(text, bounds)).transpose()?,
             disk_templates: names.as_deref().map(|text| or_default(text, templates)).transpose()?,

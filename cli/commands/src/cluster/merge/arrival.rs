@@ -162,7 +162,8 @@ pub(super) async fn start(
     restart: Restart,
     tags: &MergeTags,
 ) -> Result<Vec<InstanceName>, CommandError> {
-    let (mut jobs, mut started) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut started = Vec::new();
     for TaggedInstance { name, tags: own, admin_state } in new_instances(ctx, tags).await? {
         let starts = match restart {
             Restart::All => admin_state != AdminState::Offline,

@@ -37,14 +37,16 @@ pub(super) async fn take_over(
     let warnings = offer(ctx, holdings.clone(), args, true).await?;
     warnings.iter().try_for_each(|warning| ctx.warn(&format!("Warning: {warning}")))?;
     check_nodes_answer(ctx, &holdings, args).await?;
-    let (name, up) = (&holdings.cluster.name, Vec::from_iter(running(&holdings)));
+    let name = &holdings.cluster.name;
+    let up = Vec::from_iter(running(&holdings));
     if args.skip_stop_instances && !up.is_empty() {
         let text = format!("these instances of cluster {name} are not stopped: {}", listed(up));
         return Err(
             CommandError::failure(text).hint("stop them, or leave out --skip-stop-instances")
         );
     }
-    let (n_nodes, n_instances) = (holdings.nodes.len(), holdings.instances.len());
+    let n_nodes = holdings.nodes.len();
+    let n_instances = holdings.instances.len();
     ctx.say(&format!(
         "Cluster {name} can be merged: {n_nodes} node(s), {n_instances} instance(s)."
     ))?;
@@ -79,8 +81,8 @@ async fn offer(
     args: &Args,
     dry_run: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let (name, is_strict) =
-        (holdings.cluster.name.clone(), args.parameter_conflicts == Conflicts::Strict);
+    let name = holdings.cluster.name.clone();
+    let is_strict = args.parameter_conflicts == Conflicts::Strict;
     let merge = Merge { holdings, groups: args.same_groups(), is_strict, dry_run };
     let report = ctx.client().await?.merge(&merge).await?;
     ctx.set_document(json!(report));
@@ -119,10 +121,12 @@ async fn end(
     (args, tags): (&Args, &MergeTags),
 ) -> Result<(), CommandError> {
     // With this tag, this cluster cannot itself be merged into another one.
-    let (object, pending) = (TagObject::Cluster, vec![tags.pending.clone()]);
+    let object = TagObject::Cluster;
+    let pending = vec![tags.pending.clone()];
     let mark = TagsSet { object: object.clone(), tags: pending.clone() };
     run_quietly(ctx, vec![vec![mark.into()]]).await?;
-    let (theirs, pause) = (ctx.client_of(other).await?, holdings.cluster.settings.watcher_pause);
+    let theirs = ctx.client_of(other).await?;
+    let pause = holdings.cluster.settings.watcher_pause;
     let was_paused = pause.and_then(|it| it.in_force_until((ctx.io.now)())).is_some();
     if !was_paused {
         theirs.pause_watcher(Some(args.watcher_pause_period)).await?;

@@ -73,7 +73,8 @@ pub(crate) async fn roll(
     selected: &NodesArgs,
     work: &Work,
 ) -> Result<(), CommandError> {
-    let (mut all, digest) = (members(ctx).await?, work.digest());
+    let mut all = members(ctx).await?;
+    let digest = work.digest();
     let is_new = left(&all).next().is_none();
     let selected = selected.find(ctx).await?;
     let is_selected = |node: &Member| selected.iter().any(|it| it.uuid == node.uuid);

@@ -73,7 +73,9 @@ impl Guest {
         let (prefix, mut op) = match self.can_migrate() {
             true => (MOVED, OpRequest::from(InstanceMigrate::new(instance_name))),
             false => {
-                let (timeout, no_remember, force) = (SHUTDOWN_TIMEOUT, false, false);
+                let timeout = SHUTDOWN_TIMEOUT;
+                let no_remember = false;
+                let force = false;
                 let ignore_offline_nodes = false;
                 let op = InstanceShutdown {
                     instance_name,
@@ -94,7 +96,8 @@ impl Guest {
 
     /// Empty if it has not left this node. One that was shut down meanwhile stays where it is.
     fn way_back(&self, node: &Member) -> Vec<OpRequest> {
-        let (moved, stopped) = (format!("{MOVED}{}", node.uuid), format!("{STOPPED}{}", node.uuid));
+        let moved = format!("{MOVED}{}", node.uuid);
+        let stopped = format!("{STOPPED}{}", node.uuid);
         let Some(tag) = self.tags.iter().find(|tag| **tag == moved || **tag == stopped) else {
             return Vec::new();
         };

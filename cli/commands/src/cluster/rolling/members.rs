@@ -120,8 +120,8 @@ impl Member {
     /// Changes its marks, and returns the job that records that.
     pub(super) fn mark(&mut self, change: impl FnOnce(&mut Marks)) -> Vec<OpRequest> {
         change(&mut self.marks);
-        let (after, before) =
-            (self.marks.tags(), std::mem::replace(&mut self.tags, self.marks.tags()));
+        let after = self.marks.tags();
+        let before = std::mem::replace(&mut self.tags, self.marks.tags());
         let only = |one: &[String], other: &[String]| {
             let tags: Vec<String> = one.iter().filter(|it| !other.contains(it)).cloned().collect();
             (!tags.is_empty()).then(|| (TagObject::Node(self.name.clone()), tags))

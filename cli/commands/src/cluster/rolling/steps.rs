@@ -106,10 +106,12 @@ pub(super) async fn run_step(
     timeout: Millis,
 ) -> Result<Vec<Setback>, CommandError> {
     let until = Instant::now() + Duration::from(timeout) + GRACE;
-    let (mut open, mut setbacks) = (Vec::from_iter(nodes), Vec::new());
+    let mut open = Vec::from_iter(nodes);
+    let mut setbacks = Vec::new();
     let mut pause = PAUSE_FIRST;
     loop {
-        let (mut waiting, is_late) = (Vec::new(), Instant::now() >= until);
+        let mut waiting = Vec::new();
+        let is_late = Instant::now() >= until;
         for node in open {
             let shell = Some(RunShell { command: step.command.clone(), timeout });
             let asked = RunOnce { run: node.marks.run(), shell };
@@ -134,7 +136,8 @@ pub(super) async fn run_step(
             ctx.show_status(&format!("  Waiting up to {left} s for {nodes}"))?;
         }
         sleep(pause).await;
-        (open, pause) = (waiting, (pause * 2).min(PAUSE_MAX));
+        open = waiting;
+        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 

@@ -19,8 +19,10 @@ fn side(us: u128, them: u128) -> Rivalry {
 
 #[test]
 fn the_dial_of_the_smaller_id_is_kept_when_both_dial_at_once() {
-    let (mut small, mut large) = (side(1, 2), side(2, 1));
-    let (from_small, from_large) = (1, 1);
+    let mut small = side(1, 2);
+    let mut large = side(2, 1);
+    let from_small = 1;
+    let from_large = 1;
     let knows = small.begin_dial(from_small).expect("no connection");
     let knows_too = large.begin_dial(from_large).expect("no connection");
     assert_eq!(large.on_hello(boot(100), from_small, knows), Verdict::Accept);
@@ -38,7 +40,8 @@ fn a_dial_gives_way_to_a_connection_that_came_before_its_hello() {
 
 #[test]
 fn a_peer_that_lost_the_connection_replaces_it() {
-    let (mut a, mut b) = (side(1, 2), side(2, 1));
+    let mut a = side(1, 2);
+    let mut b = side(2, 1);
     let dial = 1;
     let knows = a.begin_dial(dial).expect("no connection");
     assert_eq!(b.on_hello(boot(100), dial, knows), Verdict::Accept);
@@ -120,7 +123,8 @@ impl Pair {
         let Some(connection) = self.connections.get_mut(n) else { return };
         let (Some(verdict), false) = (connection.answered, connection.seen) else { return };
         connection.seen = true;
-        let (by, dial) = (connection.by, connection.dial);
+        let by = connection.by;
+        let dial = connection.dial;
         self.dialing[by] = false;
         if verdict != Verdict::Accept {
             self.sides[by].dial_failed(dial);

@@ -68,7 +68,8 @@ impl World {
         if !both || self.cut_number(between).is_some() {
             return;
         }
-        let (dialer, acceptor) = (between.side(from), between.side(to));
+        let dialer = between.side(from);
+        let acceptor = between.side(to);
         if let Some(before) = self.connections.get(&between) {
             let same = before.boots[dialer] == from_boot && before.boots[acceptor] == to_boot;
             if same && before.sides[dialer] != Side::Down {
@@ -123,7 +124,8 @@ impl World {
 
     /// A side counts the other as connected.
     pub(super) fn come_up(&mut self, between: Between, side: usize, now: Instant) {
-        let (node, other) = (between.0[side], between.0[1 - side]);
+        let node = between.0[side];
+        let other = between.0[1 - side];
         let Some(peer) = self.ends.get(&other).map(End::as_peer) else { return };
         let Some(end) = self.ends.get_mut(&node) else { return };
         let toward = end.toward.entry(other).or_default();
@@ -184,7 +186,8 @@ impl World {
         now: Instant,
     ) {
         let boot = self.connections.get(&between).map(|current| current.boots[1 - side]);
-        let (node, other) = (between.0[side], between.0[1 - side]);
+        let node = between.0[side];
+        let other = between.0[1 - side];
         let (true, Some(boot)) = (self.side_down(between, connection, side), boot) else { return };
         let Some(end) = self.ends.get_mut(&node) else { return };
         end.fail_sent(connection, reason);
@@ -233,7 +236,8 @@ impl World {
         end.stop_asks(Some(to), "the peer was forgotten");
         end.toward.remove(&to);
         if let Some(id) = connection {
-            let (side, reason) = (between.side(from), "it was forgotten");
+            let side = between.side(from);
+            let reason = "it was forgotten";
             self.take_down(between, id, side, Certainty::Silent, reason, now);
         }
         if let Some(end) = self.ends.get_mut(&from) {

@@ -14,7 +14,8 @@ fn mode(mode: &str) -> OpCode {
 }
 
 fn to_node1(mut fields: Value) -> OpCode {
-    (fields["mode"], fields["remote_node"]) = (json!("replace_new_secondary"), json!("node1"));
+    fields["mode"] = json!("replace_new_secondary");
+    fields["remote_node"] = json!("node1");
     replace(fields)
 }
 

@@ -79,7 +79,8 @@ pub(crate) fn steps(
     done: &[StepRecord],
 ) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
-    let (copies, mut script) = (Copies { old: instance, new }, Script::saying(plan.notes.clone()));
+    let copies = Copies { old: instance, new };
+    let mut script = Script::saying(plan.notes.clone());
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
     let to = Receiver { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
