@@ -83,9 +83,10 @@ fn measure(wanted: &Wanted) -> anyhow::Result<()> {
         }
     }
     report.end()?;
-    match wanted.json {
-        true => println!("{}", report.json()),
-        false => println!("{}", report.machine()),
+    if wanted.json {
+        println!("{}", report.json())
+    } else {
+        println!("{}", report.machine())
     }
     failed.context("not every question was answered")
 }

@@ -218,13 +218,10 @@ fn request_document() -> Value {
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let dir = tempfile::tempdir().context("a directory for clusters")?;
     let bench = Bench { dir, binary: gantry()? };
-    let mut figures = match Path::new(HBAL).exists() {
-        true => {
-            [bench.balance(options)?, bench.allocate(options)?, bench.reboot(options)?].concat()
-        }
-        false => {
-            vec![Figure::alone("skipped: the package ganeti-htools is not installed", "-", 0.0)]
-        }
+    let mut figures = if Path::new(HBAL).exists() {
+        [bench.balance(options)?, bench.allocate(options)?, bench.reboot(options)?].concat()
+    } else {
+        vec![Figure::alone("skipped: the package ganeti-htools is not installed", "-", 0.0)]
     };
     figures.extend(bench.large(options)?);
     Ok(figures)

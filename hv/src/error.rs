@@ -455,8 +455,9 @@ pub(crate) fn io_error(
 }
 
 fn still_runs(asked: bool) -> &'static str {
-    match asked {
-        true => "the guest is still running; it was asked to shut down and may yet do so",
-        false => "the guest is still running; it was not asked to shut down",
+    if asked {
+        "the guest is still running; it was asked to shut down and may yet do so"
+    } else {
+        "the guest is still running; it was not asked to shut down"
     }
 }

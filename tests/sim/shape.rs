@@ -41,9 +41,10 @@ impl Shape {
         let n_nodes = dice.one_of(&SIZES).unwrap_or(1);
         // Most clusters have all the candidates that they can have.
         let all = u32::try_from(n_nodes).unwrap_or(1);
-        let pool = match dice.hits(300) {
-            true => 1 + u32::try_from(dice.below(n_nodes)).unwrap_or_default(),
-            false => all,
+        let pool = if dice.hits(300) {
+            1 + u32::try_from(dice.below(n_nodes)).unwrap_or_default()
+        } else {
+            all
         };
         let [shortest, longest] = TROUBLE;
         let [often, seldom] = FAULT_EVERY;

@@ -48,9 +48,10 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
     let runner = Arc::new(RealRunner);
     let pool = Arc::new(Pool);
     let own = state_dir.path();
-    let providers = match own == Path::new(DEFAULT_STATE_DIR) {
-        true => EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec(),
-        false => vec![own.join("extstorage")],
+    let providers = if own == Path::new(DEFAULT_STATE_DIR) {
+        EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec()
+    } else {
+        vec![own.join("extstorage")]
     };
     let ext = ExtStorage::new(runner.clone(), pool.clone(), providers, own.join("attached"));
     let allowed = AllowedPaths::new(state_dir.storage_paths());

@@ -447,9 +447,10 @@ async fn keep_key(
         let present = store.snapshot().trust.key_generation;
         // The leader makes keys, and has them before the log does. A witness gets none.
         let leads = matches!(*store.leadership().borrow(), Leadership::Leader);
-        let fetched = match leads || witness::is_witness(&store) {
-            true => Ok(()),
-            false => certificates.fetch_key(&keyring, present).await,
+        let fetched = if leads || witness::is_witness(&store) {
+            Ok(())
+        } else {
+            certificates.fetch_key(&keyring, present).await
         };
         if let Err(fault) = &fetched {
             tracing::debug!(fault = fault.one_line(), "the cluster key has not been received yet");

@@ -492,10 +492,7 @@ impl StateDir {
     /// # Errors
     /// When it has one.
     pub fn check_no_log(&self) -> Result<(), StateDirError> {
-        match self.has_log() {
-            true => Err(StateDirError::Orphaned { path: self.log() }),
-            false => Ok(()),
-        }
+        if self.has_log() { Err(StateDirError::Orphaned { path: self.log() }) } else { Ok(()) }
     }
 
     /// The first log of a new cluster is whole.

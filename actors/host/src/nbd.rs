@@ -221,9 +221,10 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
 }
 
 fn description(export: &dyn Export) -> Vec<u8> {
-    let flags = match export.is_writable() {
-        true => HAS_FLAGS | TAKES_FLUSH | TAKES_ZEROES,
-        false => HAS_FLAGS | IS_READ_ONLY,
+    let flags = if export.is_writable() {
+        HAS_FLAGS | TAKES_FLUSH | TAKES_ZEROES
+    } else {
+        HAS_FLAGS | IS_READ_ONLY
     };
     let of_the_export = 0_u16.to_be_bytes();
     [&of_the_export[..], &export.length().to_be_bytes(), &flags.to_be_bytes()].concat()

@@ -61,9 +61,10 @@ impl DelaySockets {
         let listener = taken.map_or_else(|| bind(&socket.path), |waiting| Ok(waiting.listener))?;
         let accepted = timeout_at(end, listener.accept()).await;
         let Ok(accepted) = accepted else {
-            match socket.keep {
-                true => self.put(socket.path.clone(), listener),
-                false => unbind(&socket.path),
+            if socket.keep {
+                self.put(socket.path.clone(), listener)
+            } else {
+                unbind(&socket.path)
             }
             return Ok(CallOutcome::default());
         };
@@ -77,9 +78,10 @@ impl DelaySockets {
             let waited = begun.elapsed().as_secs();
             notes.push(format!("Interrupted, time spent waiting: {waited}"));
         }
-        match socket.keep && !interrupted {
-            true => self.put(socket.path.clone(), listener),
-            false => unbind(&socket.path),
+        if socket.keep && !interrupted {
+            self.put(socket.path.clone(), listener)
+        } else {
+            unbind(&socket.path)
         }
         Ok(CallOutcome { notes, ..NodeDelay::outcome(interrupted) })
     }

@@ -109,9 +109,10 @@ impl MasterAddress for MachineAddress {
         address: &'a MasterIp,
         term: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        match address.use_external_script {
-            true => self.run_script("start", address).boxed(),
-            false => self.put_up(address, term, true).boxed(),
+        if address.use_external_script {
+            self.run_script("start", address).boxed()
+        } else {
+            self.put_up(address, term, true).boxed()
         }
     }
 
@@ -121,10 +122,11 @@ impl MasterAddress for MachineAddress {
         term: Duration,
         announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        match address.use_external_script {
+        if address.use_external_script {
             // It has no word for this.
-            true => std::future::ready(Ok(())).boxed(),
-            false => self.put_up(address, term, announce).boxed(),
+            std::future::ready(Ok(())).boxed()
+        } else {
+            self.put_up(address, term, announce).boxed()
         }
     }
 

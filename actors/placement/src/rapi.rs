@@ -97,10 +97,8 @@ fn read_node(node: &Json, groups: &BTreeMap<String, GroupIdx>) -> Result<Node, J
     let known = |key: &str| !matches!(node.find(key), None | Some(Json::Null));
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
     let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
-    let n_spindles = match exclusive_storage {
-        true => whole("sptotal")?,
-        false => parameters.count("spindle_count")?,
-    };
+    let n_spindles =
+        if exclusive_storage { whole("sptotal")? } else { parameters.count("spindle_count")? };
     Ok(Node {
         total_memory_mib: size("mtotal")?,
         own_memory_mib: whole("mnode")?,

@@ -70,9 +70,8 @@ impl Management {
 
     /// The management of a machine answers no more, or again.
     pub fn mute(&self, name: &str, mute: bool) {
-        self.with(|machines| match mute {
-            true => machines.mute.insert(name.to_owned()),
-            false => machines.mute.remove(name),
+        self.with(|machines| {
+            if mute { machines.mute.insert(name.to_owned()) } else { machines.mute.remove(name) }
         });
     }
 

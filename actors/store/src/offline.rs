@@ -81,9 +81,10 @@ impl KeptLog {
     /// When the log is in use, partial, corrupt, of another node, or not for this program.
     pub fn read(config: &StoreConfig) -> Result<Self, OpenError> {
         let files = open_files(config)?;
-        let read = match files.partial.is_whole() {
-            true => read_all(&files, config.levels).map_err(|source| on_disk(config, source)),
-            false => Err(OpenError::Partial { dir: config.dir.clone() }),
+        let read = if files.partial.is_whole() {
+            read_all(&files, config.levels).map_err(|source| on_disk(config, source))
+        } else {
+            Err(OpenError::Partial { dir: config.dir.clone() })
         };
         files.log.file().close();
         read

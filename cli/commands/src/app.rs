@@ -468,9 +468,12 @@ fn no_command(
         return NoCommand::Arguments(text);
     }
     let rendered = error.render();
-    let text = |coloured: bool| match coloured {
-        true => program.in_words_of(&rendered.ansi().to_string()),
-        false => program.in_words_of(&rendered.to_string()),
+    let text = |coloured: bool| {
+        if coloured {
+            program.in_words_of(&rendered.ansi().to_string())
+        } else {
+            program.in_words_of(&rendered.to_string())
+        }
     };
     match error.kind() {
         ErrorKind::DisplayHelp => {
@@ -482,12 +485,13 @@ fn no_command(
         | ErrorKind::InvalidSubcommand => {
             let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
             let wrong = text(io.stderr_is_coloured());
-            match program.noun().is_some() {
-                false => NoCommand::NoSubcommand { wrong, list: String::new() },
-                true => NoCommand::NoSubcommand {
+            if program.noun().is_some() {
+                NoCommand::NoSubcommand {
                     wrong: if is_unknown { wrong } else { String::new() },
                     list: usage_list(&command_of(program)),
-                },
+                }
+            } else {
+                NoCommand::NoSubcommand { wrong, list: String::new() }
             }
         }
         // Ganeti's tools read values after options, and end with 1 if they cannot.

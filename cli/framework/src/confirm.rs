@@ -27,12 +27,11 @@ pub async fn confirm(
 
 /// Asks, and ends the command unless the answer is yes.
 pub async fn ask(ctx: &mut Context<'_>, question: &str, yes: &str) -> Result<(), CommandError> {
-    match confirm(ctx, question, yes).await? {
-        true => Ok(()),
-        false => {
-            let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
-            Err(declined.hint("use --force to skip the question"))
-        }
+    if confirm(ctx, question, yes).await? {
+        Ok(())
+    } else {
+        let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
+        Err(declined.hint("use --force to skip the question"))
     }
 }
 

@@ -133,9 +133,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         print_keys(ctx, PREFIX, &[("OK".to_owned(), "1".to_owned())])?;
     }
     ctx.set_document(document);
-    match simulate {
-        true => Err(CommandError::new(CommandErrorKind::Failed, Failure::Checks { n_failed: 1 })),
-        false => Ok(()),
+    if simulate {
+        Err(CommandError::new(CommandErrorKind::Failed, Failure::Checks { n_failed: 1 }))
+    } else {
+        Ok(())
     }
 }
 

@@ -192,10 +192,7 @@ fn print(
     cluster: &Cluster,
     RebootGroups { mut groups, .. }: RebootGroups,
 ) -> Result<(), CommandError> {
-    let title = match args.one_step_only {
-        true => "'First Reboot Group'",
-        false => "'Node Reboot Groups'",
-    };
+    let title = if args.one_step_only { "'First Reboot Group'" } else { "'Node Reboot Groups'" };
     if args.one_step_only {
         groups.truncate(1);
     }

@@ -275,9 +275,10 @@ impl Wanted {
         };
         let nodes: Vec<NodeIdx> = cluster.nodes().collect();
         let (bad_nodes, _) = cluster.failing_n1(layout, &nodes);
-        let at_risk = match args.independent_groups || args.verbosity.level() > 3 {
-            true => groups_at_risk(cluster, layout, &options),
-            false => Vec::new(),
+        let at_risk = if args.independent_groups || args.verbosity.level() > 3 {
+            groups_at_risk(cluster, layout, &options)
+        } else {
+            Vec::new()
         };
         if args.verbosity.level() > 3 && !at_risk.is_empty() {
             let name = |group: &GroupIdx| cluster.description.groups[group.at()].name.as_str();

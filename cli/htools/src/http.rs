@@ -94,9 +94,10 @@ pub(super) async fn get_trusting(
     path: &str,
     trust: TrustArgs,
 ) -> Result<Vec<u8>, GetError> {
-    let url = match address.contains(':') {
-        true => format!("{address}{path}"),
-        false => format!("https://{address}:{PORT}{path}"),
+    let url = if address.contains(':') {
+        format!("{address}{path}")
+    } else {
+        format!("https://{address}:{PORT}{path}")
     };
     let got = tokio::task::spawn_blocking(move || {
         fetch(&url, &trust).map_err(|problem| GetError::Request {

@@ -7,9 +7,10 @@ use super::outcome::show;
 
 /// A value as a shell takes it.
 fn quoted(value: &str) -> String {
-    match value.chars().all(|c| c.is_alphanumeric() || c == '.') {
-        true => value.to_owned(),
-        false => format!("'{value}'"),
+    if value.chars().all(|c| c.is_alphanumeric() || c == '.') {
+        value.to_owned()
+    } else {
+        format!("'{value}'")
     }
 }
 

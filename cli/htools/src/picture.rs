@@ -22,9 +22,12 @@ const RESOURCES: [(&str, Part); 4] = [
     ("Memory", |capacity, load| 1.0 - load.ratios(capacity).free_memory),
     ("Disk space", |capacity, load| 1.0 - load.ratios(capacity).free_disk),
     ("Virtual processors", |capacity, load| load.ratios(capacity).vcpus / capacity.vcpu_ratio),
-    ("Spindles", |capacity, load| match capacity.exclusive_storage {
-        true => 1.0 - load.real.n_free_spindles as f64 / capacity.n_spindles as f64,
-        false => load.real.spindle_use as f64 / capacity.spindle_use_policy,
+    ("Spindles", |capacity, load| {
+        if capacity.exclusive_storage {
+            1.0 - load.real.n_free_spindles as f64 / capacity.n_spindles as f64
+        } else {
+            load.real.spindle_use as f64 / capacity.spindle_use_policy
+        }
     }),
 ];
 

@@ -85,9 +85,10 @@ pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, CommandError> {
         Ok(bytes)
     };
     let bytes = read().map_err(|why| file_error("read", path, why))?;
-    match bytes.len() as u64 > FILE_BYTES_MAX {
-        true => Err(error(format_args!("{}: it is larger than 1 GiB", path.display()))),
-        false => Ok(bytes),
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        Err(error(format_args!("{}: it is larger than 1 GiB", path.display())))
+    } else {
+        Ok(bytes)
     }
 }
 

@@ -82,10 +82,7 @@ impl SpaceReport {
         for (key, value) in &keys {
             self.document.insert(key.to_lowercase(), json!(value));
         }
-        match self.for_scripts {
-            true => print_keys(ctx, PREFIX, &keys),
-            false => Ok(()),
-        }
+        if self.for_scripts { print_keys(ctx, PREFIX, &keys) } else { Ok(()) }
     }
 
     fn people(&self, ctx: &mut Context<'_>, text: &str) -> Result<(), CommandError> {

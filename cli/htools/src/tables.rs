@@ -29,9 +29,10 @@ pub(super) fn table(indent: &str, columns: &[(&str, bool)], rows: &[Vec<String>]
         text.push_str(indent);
         for ((cell, width), (_, is_number)) in row.iter().zip(&widths).zip(columns) {
             let width = *width;
-            text.push_str(&match is_number {
-                true => format!(" {cell:>width$}"),
-                false => format!(" {cell:<width$}"),
+            text.push_str(&if is_number {
+                format!(" {cell:>width$}")
+            } else {
+                format!(" {cell:<width$}")
             });
         }
         text.push('\n');

@@ -97,15 +97,16 @@ pub(super) async fn launch(
     let disk = &guest.spec.disks[0];
     let path = &guest.disks[0];
     // As the daemon's child a guest would inherit the system call filters of its unit.
-    let command = match config.runner.has_path(Path::new("/run/systemd/system")) {
-        true => Command::new("/usr/bin/systemd-run").args([
+    let command = if config.runner.has_path(Path::new("/run/systemd/system")) {
+        Command::new("/usr/bin/systemd-run").args([
             "--quiet",
             "--collect",
             "--wait",
             "--property=KillMode=process",
             "/usr/bin/setsid",
-        ]),
-        false => Command::new("/usr/bin/setsid"),
+        ])
+    } else {
+        Command::new("/usr/bin/setsid")
     };
     let script = guest.dir.join("enter");
     on_path("write", script.clone(), |path| durable::write(path, include_bytes!("enter.sh")))

@@ -239,9 +239,10 @@ impl FakeHypervisor {
             GuestIntent::Reboot(reboot) => {
                 let instance = reboot.instance;
                 if let Some(guest) = self.look(instance).await?.guest {
-                    return Ok(match guest.reset_mark == Some(reboot.mark) {
-                        true => Recovery::Done(CallOutcome::default()),
-                        false => Recovery::NotStarted,
+                    return Ok(if guest.reset_mark == Some(reboot.mark) {
+                        Recovery::Done(CallOutcome::default())
+                    } else {
+                        Recovery::NotStarted
                     });
                 }
                 let error = HvError::NotRunning { instance };

@@ -500,9 +500,10 @@ pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
             return Ok(());
         }
         let state = post_copy::state(attached).await?;
-        let (limit, what) = match state == MigrationStatus::Active || state.is_post_copy() {
-            true => (LOAD_TIME_MAX, "not all of its memory arrived"),
-            false => (CONNECT_TIME_MAX, "its memory was not sent"),
+        let (limit, what) = if state == MigrationStatus::Active || state.is_post_copy() {
+            (LOAD_TIME_MAX, "not all of its memory arrived")
+        } else {
+            (CONNECT_TIME_MAX, "its memory was not sent")
         };
         if begun.elapsed() >= limit {
             return Err(HvError::NotArrived { instance, why: what.to_owned() });

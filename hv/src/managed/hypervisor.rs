@@ -275,9 +275,10 @@ impl SerialConsole for Managed {
 
     fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async move {
-            match self.core.has_had_guests().await {
-                true => record::last_output(&self.core.dir(instance)).await,
-                false => Vec::new(),
+            if self.core.has_had_guests().await {
+                record::last_output(&self.core.dir(instance)).await
+            } else {
+                Vec::new()
             }
         })
     }

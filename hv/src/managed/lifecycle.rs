@@ -542,9 +542,10 @@ impl Locked {
         let started = async {
             core.driver.create(&guest).await?;
             self.attach(&guest).await;
-            match paused {
-                true => Ok(Some((self.enter(&guest, Phase::Created).await?, Seen::Paused))),
-                false => self.run(&guest, GuestChange::Started).await,
+            if paused {
+                Ok(Some((self.enter(&guest, Phase::Created).await?, Seen::Paused)))
+            } else {
+                self.run(&guest, GuestChange::Started).await
             }
         };
         let error = match started.await {

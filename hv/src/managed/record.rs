@@ -139,9 +139,10 @@ pub(super) async fn read_witness(dir: PathBuf) -> Result<Option<Guest>, HvError>
 
 /// The instances of `root` that have a witness.
 pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
-    match may_have_witnesses() {
-        true => Ok(read_all(witness_of(root)).await?.into_keys().collect()),
-        false => Ok(Vec::new()),
+    if may_have_witnesses() {
+        Ok(read_all(witness_of(root)).await?.into_keys().collect())
+    } else {
+        Ok(Vec::new())
     }
 }
 

@@ -106,9 +106,10 @@ impl Xen {
     }
 
     async fn domains(&self) -> Result<Vec<Domain>, HvError> {
-        match self.is_dom0 {
-            true => xl::domains(&self.xl("list Xen's domains", &["list", "-v"]).await?),
-            false => Ok(Vec::new()),
+        if self.is_dom0 {
+            xl::domains(&self.xl("list Xen's domains", &["list", "-v"]).await?)
+        } else {
+            Ok(Vec::new())
         }
     }
 

@@ -183,9 +183,10 @@ impl Xen {
             let ended = ended.map_err(|_| failed("xl does not end".to_owned()))?;
             ended.map_err(|error| failed(error.to_string()))?;
         }
-        match self.domain(guest).await?.is_paused {
-            true => Ok(Box::new(ours)),
-            false => Err(failed("xl has resumed it".to_owned())),
+        if self.domain(guest).await?.is_paused {
+            Ok(Box::new(ours))
+        } else {
+            Err(failed("xl has resumed it".to_owned()))
         }
     }
 }

@@ -283,10 +283,8 @@ impl Create {
         blob_directories()
             .try_for_each(|it| archive.store.flush(&it).map_err(failed("flush", &it)))?;
         // The cluster's lock does not hold back another cluster, or a node that was given up.
-        let unpruned = || match archive.pruning()? == self.pruning {
-            true => Ok(()),
-            false => Err(BackupError::Pruning),
-        };
+        let unpruned =
+            || if archive.pruning()? == self.pruning { Ok(()) } else { Err(BackupError::Pruning) };
         unpruned()?;
         if let Err(error) = archive.write(&name, &self.header).and_then(|()| unpruned()) {
             archive.store.remove(&name).map_err(failed("remove", &name))?;

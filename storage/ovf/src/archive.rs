@@ -59,9 +59,10 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
         None => refuse(ArchiveError::Damaged),
     };
     let file = File::open(path).map_err(&failed)?;
-    let mut content: Box<dyn Read> = match Gzip::recognizes(&file) {
-        true => Box::new(Gzip::decompress(file).map_err(&failed)?),
-        false => Box::new(file),
+    let mut content: Box<dyn Read> = if Gzip::recognizes(&file) {
+        Box::new(Gzip::decompress(file).map_err(&failed)?)
+    } else {
+        Box::new(file)
     };
     let left = Cell::new(HEADER_BYTES_MAX);
     let mut archive = tar::Archive::new(Limited { inner: &mut content, left: &left });

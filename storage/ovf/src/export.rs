@@ -51,9 +51,10 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     let images: Vec<String> =
         (0..dumps.len()).map(|index| format!("{}-disk{index}.{suffix}", machine.name)).collect();
     // The descriptor appears last, when the package is complete.
-    let results = match args.ova {
-        true => vec![ova.clone()],
-        false => [&images[..], &[mf.clone(), ovf.clone()]].concat(),
+    let results = if args.ova {
+        vec![ova.clone()]
+    } else {
+        [&images[..], &[mf.clone(), ovf.clone()]].concat()
     };
     let staging = Staging::new(args.output_dir.as_deref().unwrap_or(dir))?;
     results.iter().try_for_each(|name| staging.check_free(name))?;

@@ -195,9 +195,10 @@ impl PartWriter {
             add(&mut sum, range.start, piece);
             stall::made();
         }
-        match u64::from(sum.finalize()) == expected {
-            true => Ok(self.written.iter().map(|range| range.end - range.start).sum()),
-            false => Err(damaged("the disk returns other data than were written to it")),
+        if u64::from(sum.finalize()) == expected {
+            Ok(self.written.iter().map(|range| range.end - range.start).sum())
+        } else {
+            Err(damaged("the disk returns other data than were written to it"))
         }
     }
 }

@@ -59,9 +59,10 @@ fn missing(resource: &Resource<'_>) -> StorageError {
 
 fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
     let size_max = drbd_size_max(MiB::whole(meta.lv_size));
-    match resource.disk.size <= size_max {
-        true => Ok(()),
-        false => Err(StorageError::MetadataTooSmall { disk: resource.disk.uuid, size_max }),
+    if resource.disk.size <= size_max {
+        Ok(())
+    } else {
+        Err(StorageError::MetadataTooSmall { disk: resource.disk.uuid, size_max })
     }
 }
 
@@ -265,9 +266,10 @@ impl DrbdStorage {
         if !status.is_primary {
             close(resource).await?;
         }
-        match has_grown(&resized?) {
-            true => Ok(()),
-            false => Err(resource.failure("resize", "the other replica has not grown".to_owned())),
+        if has_grown(&resized?) {
+            Ok(())
+        } else {
+            Err(resource.failure("resize", "the other replica has not grown".to_owned()))
         }
     }
 }

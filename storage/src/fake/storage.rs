@@ -48,10 +48,7 @@ impl FakeStorage {
     }
 
     fn check(&self, disk: &Volume) -> Result<(), StorageError> {
-        let own = match self.mirrored {
-            true => DiskLocation::FakeMirrored,
-            false => DiskLocation::Fake,
-        };
+        let own = if self.mirrored { DiskLocation::FakeMirrored } else { DiskLocation::Fake };
         if disk.location != own {
             return Err(StorageError::WrongTemplate {
                 disk: disk.uuid,

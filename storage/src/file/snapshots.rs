@@ -39,9 +39,10 @@ fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>
 /// A copy that cannot succeed would fill the file system, and the guests on it would stop.
 fn check_room(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let size = MiB(bytes.div_ceil(MIB_BYTES));
-    match size > room_at(path)?.free {
-        true => Err(StorageError::NoSpace { path: path.to_owned(), size, source: None }),
-        false => Ok(()),
+    if size > room_at(path)?.free {
+        Err(StorageError::NoSpace { path: path.to_owned(), size, source: None })
+    } else {
+        Ok(())
     }
 }
 

@@ -40,9 +40,10 @@ pub fn sha256_of(file: &File) -> io::Result<String> {
 /// Also when it cannot be read.
 pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
     let found = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
-    match found.eq_ignore_ascii_case(expected) {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("its checksum is {found} instead of {expected}"))),
+    if found.eq_ignore_ascii_case(expected) {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("its checksum is {found} instead of {expected}")))
     }
 }
 

@@ -121,9 +121,10 @@ impl ImageFile {
                 return Err(self.unfit(ImageProblem::LargerUnpacked { disk_size }));
             }
             let bytes = &piece[..n_bytes];
-            let written = match bytes == &ZEROS[..n_bytes] {
-                true => disk.writer.zero(done..end),
-                false => disk.writer.write(done, bytes),
+            let written = if bytes == &ZEROS[..n_bytes] {
+                disk.writer.zero(done..end)
+            } else {
+                disk.writer.write(done, bytes)
             };
             written.map_err(disk.failed())?;
             done = end;
@@ -238,10 +239,7 @@ struct Source<'a> {
 impl Export for Source<'_> {
     fn length(&self) -> u64 {
         let length = Content::length(self.image);
-        match self.image.has_its_end_last() {
-            true => length,
-            false => length + BEYOND_END_BYTES,
-        }
+        if self.image.has_its_end_last() { length } else { length + BEYOND_END_BYTES }
     }
 
     fn is_writable(&self) -> bool {

@@ -84,10 +84,7 @@ impl ImageFile {
             let format = self.format;
             return Err(self.unfit(ImageProblem::NoProgram { format, program, package }));
         }
-        match self.format.is_compressed() {
-            true => self.look_inside(disk_bytes),
-            false => Ok(disk_bytes),
-        }
+        if self.format.is_compressed() { self.look_inside(disk_bytes) } else { Ok(disk_bytes) }
     }
 
     fn unpacked_head(&self) -> Result<Vec<u8>, StorageError> {
@@ -129,9 +126,10 @@ impl ImageFile {
     pub(crate) fn check_fits(&self, disk_bytes: u64) -> Result<(), StorageError> {
         let path = self.path.clone();
         let image_bytes = self.disk_bytes;
-        match image_bytes <= disk_bytes {
-            true => Ok(()),
-            false => Err(StorageError::ImageTooLarge { path, image_bytes, disk_bytes }),
+        if image_bytes <= disk_bytes {
+            Ok(())
+        } else {
+            Err(StorageError::ImageTooLarge { path, image_bytes, disk_bytes })
         }
     }
 

@@ -154,9 +154,10 @@ pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
         let reference = "it is only a descriptor";
         return Err(ImageProblem::RefersToFiles { format: ImageFormat::Vmdk, reference });
     }
-    match is_disk(head) {
-        true => Ok(ImageFormat::Raw),
-        false => Err(ImageProblem::Unknown { found: describe(head) }),
+    if is_disk(head) {
+        Ok(ImageFormat::Raw)
+    } else {
+        Err(ImageProblem::Unknown { found: describe(head) })
     }
 }
 

@@ -97,9 +97,10 @@ impl LvmStorage {
         let Some(found) = self.tools.find(name).await? else { return Ok(None) };
         let rounding = found.vg_extent_size * u64::from(stripes);
         let sizes = disk.size.bytes()..disk.size.bytes() + rounding;
-        match sizes.contains(&found.lv_size) {
-            true => Ok(Some(Allocated { size_bytes: found.lv_size, reads_as_zeros: false })),
-            false => Err(conflict(disk, name, &found)),
+        if sizes.contains(&found.lv_size) {
+            Ok(Some(Allocated { size_bytes: found.lv_size, reads_as_zeros: false }))
+        } else {
+            Err(conflict(disk, name, &found))
         }
     }
 

@@ -67,11 +67,10 @@ impl ThinStorage {
     async fn check_room(&self, name: Name<'_>, size: MiB) -> Result<bool, StorageError> {
         let pool = self.pool(name.group).await?;
         self.0.forget_listing();
-        match room_of(&pool).free < size {
-            true => {
-                Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
-            }
-            false => Ok(pool.zero),
+        if room_of(&pool).free < size {
+            Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
+        } else {
+            Ok(pool.zero)
         }
     }
 
@@ -250,9 +249,10 @@ impl KeptSnapshots for ThinStorage {
             let index = disk.index;
             let place = format!("volume {name}");
             tools.find(name).await?.ok_or(StorageError::SnapshotMissing { index, place })?;
-            match tools.find(own).await?.is_some_and(|it| it.lv_device_open) {
-                true => Err(StorageError::InUse { name: own.to_string() }),
-                false => Ok(()),
+            if tools.find(own).await?.is_some_and(|it| it.lv_device_open) {
+                Err(StorageError::InUse { name: own.to_string() })
+            } else {
+                Ok(())
             }
         })
     }

@@ -47,9 +47,10 @@ impl FakeBench {
     }
 
     fn on(&self, node: &str) -> FakeStorage {
-        match self.mirrored {
-            true => FakeStorage::mirrored(&self.world, node),
-            false => FakeStorage::new(&self.world, node),
+        if self.mirrored {
+            FakeStorage::mirrored(&self.world, node)
+        } else {
+            FakeStorage::new(&self.world, node)
         }
     }
 
@@ -76,10 +77,7 @@ impl Bench for FakeBench {
             mode: DiskMode::Rw,
             replica: self.mirrored.then_some(Replica::Primary),
             firmware: None,
-            location: match self.mirrored {
-                true => DiskLocation::FakeMirrored,
-                false => DiskLocation::Fake,
-            },
+            location: if self.mirrored { DiskLocation::FakeMirrored } else { DiskLocation::Fake },
         }
     }
 

@@ -36,9 +36,10 @@ impl FileBench {
     }
 
     fn open(directory: PathBuf, blocking: Arc<dyn Blocking>, shared: bool) -> Arc<dyn Storage> {
-        let opened = match shared {
-            true => FileStorage::shared(directory, blocking),
-            false => FileStorage::new(directory, blocking),
+        let opened = if shared {
+            FileStorage::shared(directory, blocking)
+        } else {
+            FileStorage::new(directory, blocking)
         };
         Arc::new(opened.expect("absolute"))
     }
@@ -69,9 +70,10 @@ impl FileBench {
             mode: DiskMode::Rw,
             replica: None,
             firmware: None,
-            location: match self.shared {
-                true => DiskLocation::SharedFile { path: path.display().to_string() },
-                false => DiskLocation::File { path: path.display().to_string() },
+            location: if self.shared {
+                DiskLocation::SharedFile { path: path.display().to_string() }
+            } else {
+                DiskLocation::File { path: path.display().to_string() }
             },
         }
     }

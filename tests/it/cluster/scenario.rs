@@ -74,9 +74,10 @@ impl Scenario {
     fn create(&self) -> OpRequest {
         let image: &Path = self.image.path();
         let op = ops::create_from_image("web1", self.on, image);
-        match self.operation.is_mirrored() {
-            true => ops::mirrored(op, self.other()).into(),
-            false => op.into(),
+        if self.operation.is_mirrored() {
+            ops::mirrored(op, self.other()).into()
+        } else {
+            op.into()
         }
     }
 

@@ -153,8 +153,5 @@ async fn resolve(text: &str) -> Result<Vec<SocketAddr>, ClientError> {
         .await
         .map_err(|_| refuse("its name was not resolved in time".to_owned()))?;
     let addrs: Vec<SocketAddr> = found.map_err(|error| refuse(error.to_string()))?.collect();
-    match addrs.is_empty() {
-        false => Ok(addrs),
-        true => Err(refuse("its name has no address".to_owned())),
-    }
+    if addrs.is_empty() { Err(refuse("its name has no address".to_owned())) } else { Ok(addrs) }
 }

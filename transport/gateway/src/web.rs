@@ -68,13 +68,13 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
     };
     let tag = || format!("\"{}\"", gantry_wire::hex(&crate::sha256(&[content])[..12]));
     let (tag, packed) = prepared.get_or_init(|| (tag(), gzip(content)));
-    let answer =
-        crate::v3::unless_known(headers, tag, || match accepts(header::ACCEPT_ENCODING, "gzip") {
-            true => {
-                answer::bytes(media_type, packed.clone()).with(header::CONTENT_ENCODING, "gzip")
-            }
-            false => answer::bytes(media_type, *content),
-        });
+    let answer = crate::v3::unless_known(headers, tag, || {
+        if accepts(header::ACCEPT_ENCODING, "gzip") {
+            answer::bytes(media_type, packed.clone()).with(header::CONTENT_ENCODING, "gzip")
+        } else {
+            answer::bytes(media_type, *content)
+        }
+    });
     Some(
         answer
             .with(header::VARY, "Accept-Encoding")

@@ -130,9 +130,10 @@ impl Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        let nothing = match self.has_started() {
-            true => AskError::Unknown("the receiver ended without an answer".to_owned()),
-            false => AskError::NotStarted("the receiver ended before its turn".to_owned()),
+        let nothing = if self.has_started() {
+            AskError::Unknown("the receiver ended without an answer".to_owned())
+        } else {
+            AskError::NotStarted("the receiver ended before its turn".to_owned())
         };
         self.put(Err(nothing));
     }

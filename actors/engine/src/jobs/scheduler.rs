@@ -244,9 +244,10 @@ fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
             return Readiness::Fails(Fault::new(FaultCode::WrongInput, text));
         }
         let Some(other) = state.jobs.get(&id) else {
-            let why = match id <= state.last_job {
-                true => "is archived and is not known to have ended with the required status",
-                false => "does not exist",
+            let why = if id <= state.last_job {
+                "is archived and is not known to have ended with the required status"
+            } else {
+                "does not exist"
             };
             let text = format!("job {} depends on job {id}, which {why}", record.id);
             return Readiness::Fails(Fault::new(FaultCode::UnknownEntity, text));

@@ -67,9 +67,10 @@ fn map(state: &ClusterState, network: &Network) -> Cell {
 
 fn external(network: &Network) -> Cell {
     let all = network.external();
-    let words: Vec<String> = match all.size() <= SHOWN_MAX {
-        true => all.addresses().map(|address| address.to_string()).collect(),
-        false => all.ranges().iter().map(ToString::to_string).collect(),
+    let words: Vec<String> = if all.size() <= SHOWN_MAX {
+        all.addresses().map(|address| address.to_string()).collect()
+    } else {
+        all.ranges().iter().map(ToString::to_string).collect()
     };
     text(words.join(", "))
 }

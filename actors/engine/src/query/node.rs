@@ -304,9 +304,8 @@ const LIVE: &[Column<Node>] = &[
         "Random UUID renewed for each system reboot, can be used for detecting reboots by \
          tracking changes",
         |_, l, n| {
-            info(l, n, |info| match info.boot_id.is_nil() {
-                true => Cell::NoData,
-                false => text(info.boot_id.to_string()),
+            info(l, n, |info| {
+                if info.boot_id.is_nil() { Cell::NoData } else { text(info.boot_id.to_string()) }
             })
         }
     ),

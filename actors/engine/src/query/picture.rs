@@ -83,9 +83,10 @@ impl Picture {
         let acts: Vec<LocalAct> = acts.into_iter().skip(n_older).map(LocalAct::shortened).collect();
         let known = self.local_acts(node);
         let new = acts.iter().filter(|act| !known.contains(act)).cloned().collect();
-        match acts.is_empty() {
-            true => drop(self.local_acts.remove(&node)),
-            false => drop(self.local_acts.insert(node, acts)),
+        if acts.is_empty() {
+            drop(self.local_acts.remove(&node))
+        } else {
+            drop(self.local_acts.insert(node, acts))
         }
         new
     }

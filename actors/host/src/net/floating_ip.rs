@@ -192,10 +192,13 @@ impl MovingAddress {
         match self.run(runner, "take down", &words).await {
             Ok(_) => Ok(()),
             // Its time may have run out between the look and this.
-            Err(error) => match self.find(runner).await?.contains(found) {
-                true => Err(error),
-                false => Ok(()),
-            },
+            Err(error) => {
+                if self.find(runner).await?.contains(found) {
+                    Err(error)
+                } else {
+                    Ok(())
+                }
+            }
         }
     }
 

@@ -441,9 +441,10 @@ mod tests {
         for (n_refusals, is_answered) in [(3, true), (u32::MAX, false)] {
             let n_asked = std::cell::Cell::new(0);
             let answer = past_restart(|| async {
-                match n_asked.replace(n_asked.get() + 1) < n_refusals {
-                    true => Err(NotDelivered::Stopped("shutting down".into()).into()),
-                    false => Ok(()),
+                if n_asked.replace(n_asked.get() + 1) < n_refusals {
+                    Err(NotDelivered::Stopped("shutting down".into()).into())
+                } else {
+                    Ok(())
                 }
             });
             assert_eq!(answer.await.is_ok(), is_answered);

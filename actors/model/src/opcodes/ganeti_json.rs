@@ -289,9 +289,10 @@ impl GanetiFields {
         field: &'static str,
         mut all: impl Iterator<Item = &'a PrivateParams>,
     ) -> Read<()> {
-        match all.any(PrivateParams::is_redacted) {
-            true => Err(self.bad(field, &REDACTED.into(), "the value, which was taken out")),
-            false => Ok(()),
+        if all.any(PrivateParams::is_redacted) {
+            Err(self.bad(field, &REDACTED.into(), "the value, which was taken out"))
+        } else {
+            Ok(())
         }
     }
 

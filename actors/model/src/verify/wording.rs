@@ -130,9 +130,10 @@ impl Wording<'_> {
         let level = if *is_error { "ERROR" } else { "WARNING" };
         let kind = code.object_type().as_str();
         let text = if fix.is_empty() { text.clone() } else { format!("{text}; {fix}") };
-        printable(&match self.error_codes {
-            true => format!("  - {level}:{}:{kind}:{object}:{text}", code.as_str()),
-            false => format!("  - {level}: {kind} {object}: {text}"),
+        printable(&if self.error_codes {
+            format!("  - {level}:{}:{kind}:{object}:{text}", code.as_str())
+        } else {
+            format!("  - {level}: {kind} {object}: {text}")
         })
     }
 }

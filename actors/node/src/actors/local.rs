@@ -185,9 +185,10 @@ impl Handler<QueryLocalGuests> for LocalActor {
         let look = async move {
             let starts = env.journal("read last starts", |journal| journal.last_starts());
             let master = async {
-                match message.look_for_master {
-                    true => master_seen(&system).await,
-                    false => MasterSeen::NotAsked,
+                if message.look_for_master {
+                    master_seen(&system).await
+                } else {
+                    MasterSeen::NotAsked
                 }
             };
             let (all, starts, master) = tokio::join!(list_all(&env), starts, master);

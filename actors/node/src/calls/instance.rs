@@ -129,9 +129,10 @@ impl CallHandler for InstanceStart {
             env.abroad.withdraw(spec.instance);
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
-            let started = match self.paused {
-                true => hypervisor.start_paused(spec, &disks).await,
-                false => hypervisor.start(spec, &disks).await,
+            let started = if self.paused {
+                hypervisor.start_paused(spec, &disks).await
+            } else {
+                hypervisor.start(spec, &disks).await
             };
             env.resources_changed.notify_one();
             match started {

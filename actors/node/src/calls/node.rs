@@ -75,13 +75,12 @@ impl CallHandler for NodeRenewCertificate {
         async move {
             let renewed = env.membership.renew_certificate().await;
             renewed.map_err(|fault| fault.within("renew the node's certificate"))?;
-            match env.membership.is_renewed(&self.authority, self.issued_from).await? {
-                true => Ok(CallOutcome::default()),
-                false => {
-                    let text =
-                        format!("the certificate was not issued by authority {}", self.authority);
-                    Err(Fault::new(FaultCode::WrongState, text))
-                }
+            if env.membership.is_renewed(&self.authority, self.issued_from).await? {
+                Ok(CallOutcome::default())
+            } else {
+                let text =
+                    format!("the certificate was not issued by authority {}", self.authority);
+                Err(Fault::new(FaultCode::WrongState, text))
             }
         }
         .boxed()

@@ -33,9 +33,10 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// The name of a dump comes from another node, or from a file that anybody may have written.
 fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
-    match file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
-        true => Err(io::Error::other(format!("{file:?} cannot be the name of a dump"))),
-        false => Ok(dir.join(file)),
+    if file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
+        Err(io::Error::other(format!("{file:?} cannot be the name of a dump")))
+    } else {
+        Ok(dir.join(file))
     }
 }
 
@@ -113,9 +114,10 @@ impl Exports {
     pub(crate) fn open_dump(&self, dir: &str, stamp: u64, file: &str) -> io::Result<File> {
         let dir = self.0.join(dir);
         let dump = self.open(&dump_in(&dir, file)?);
-        match unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(stamp_of) == Some(stamp) {
-            true => dump.map_err(|it| io::Error::other(format!("cannot open {file}: {it}"))),
-            false => Err(io::Error::other("the export was replaced or removed meanwhile")),
+        if unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(stamp_of) == Some(stamp) {
+            dump.map_err(|it| io::Error::other(format!("cannot open {file}: {it}")))
+        } else {
+            Err(io::Error::other("the export was replaced or removed meanwhile"))
         }
     }
 

@@ -383,9 +383,10 @@ impl Handler<ConfirmMaster> for Leader {
         reply: Reply<Result<NodeName, Fault>>,
         _: &mut Context<Self>,
     ) {
-        reply.send(match self.see(|picture| picture.leads) {
-            true => Ok(NodeName::new("node9.example").expect("valid")),
-            false => Err(Fault::new(FaultCode::NotMaster, "no quorum")),
+        reply.send(if self.see(|picture| picture.leads) {
+            Ok(NodeName::new("node9.example").expect("valid"))
+        } else {
+            Err(Fault::new(FaultCode::NotMaster, "no quorum"))
         });
     }
 }

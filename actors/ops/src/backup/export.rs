@@ -149,14 +149,13 @@ fn zeroing(
 
 fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
     let names = some_names(instance.osparams_private.names())?;
-    Some(match op.include_private {
-        true => {
-            format!(" - WARNING: The export has these private parameters in plain text: {names}")
-        }
-        false => format!(
+    Some(if op.include_private {
+        format!(" - WARNING: The export has these private parameters in plain text: {names}")
+    } else {
+        format!(
             " - WARNING: The export lacks the private parameters {names}; give them to the import \
              with --os-parameters-private"
-        ),
+        )
     })
 }
 

@@ -28,9 +28,10 @@ impl LogicalUnit for GroupSetParams {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        match *self == Self::new(self.group_name.clone()) {
-            true => Err(wrong_input("Please pass at least one modification")),
-            false => Ok(()),
+        if *self == Self::new(self.group_name.clone()) {
+            Err(wrong_input("Please pass at least one modification"))
+        } else {
+            Ok(())
         }
     }
 

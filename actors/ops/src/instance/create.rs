@@ -139,9 +139,10 @@ impl LogicalUnit for InstanceCreate {
             return last_queries(self, state, facts);
         }
         let Ok((op, ..)) = import::fill(self, state, facts) else { return Vec::new() };
-        match facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
-            true => last_queries(&op, state, facts),
-            false => queries(&op, state).unwrap_or_default(),
+        if facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
+            last_queries(&op, state, facts)
+        } else {
+            queries(&op, state).unwrap_or_default()
         }
     }
 

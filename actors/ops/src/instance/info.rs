@@ -53,9 +53,10 @@ type Replicas = BTreeMap<(NodeUuid, DiskUuid), MirrorState>;
 fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a Instance>, Fault> {
     let named =
         op.instances.iter().map(|name| state.find_instance(name.as_str()).map(AsRef::as_ref));
-    let all: Vec<&Instance> = match op.instances.is_empty() {
-        true => state.instances.values().map(AsRef::as_ref).collect(),
-        false => named.collect::<Result<_, _>>()?,
+    let all: Vec<&Instance> = if op.instances.is_empty() {
+        state.instances.values().map(AsRef::as_ref).collect()
+    } else {
+        named.collect::<Result<_, _>>()?
     };
     match all.len() {
         ..=INSTANCES_MAX => Ok(all),

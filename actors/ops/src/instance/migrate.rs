@@ -99,9 +99,10 @@ impl LogicalUnit for InstanceMigrate {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         if let Some(instance) = target_node::open(self, state) {
-            return match self.cleanup {
-                true => guest::all_queries(state, instance),
-                false => target_node::facts(self, state, instance),
+            return if self.cleanup {
+                guest::all_queries(state, instance)
+            } else {
+                target_node::facts(self, state, instance)
             };
         }
         let (instance, target) = relocation::find(self, state)?;

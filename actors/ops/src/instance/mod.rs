@@ -30,10 +30,9 @@ pub(super) fn check_serial(
     instance: &gantry_model::config::Instance,
     serial: Option<u64>,
 ) -> Result<(), gantry_model::errors::Fault> {
-    match serial.is_none_or(|serial| serial == instance.serial.0) {
-        true => Ok(()),
-        false => {
-            Err(super::wrong_state(format!("instance {} has changed meanwhile", instance.name)))
-        }
+    if serial.is_none_or(|serial| serial == instance.serial.0) {
+        Ok(())
+    } else {
+        Err(super::wrong_state(format!("instance {} has changed meanwhile", instance.name)))
     }
 }

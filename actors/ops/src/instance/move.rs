@@ -81,9 +81,10 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
 }
 
 fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
-    match op.live && op.compress != "none" {
-        true => Err(wrong_input("compress: a live move cannot be compressed")),
-        false => crate::steps::exports::compression(&op.compress, state),
+    if op.live && op.compress != "none" {
+        Err(wrong_input("compress: a live move cannot be compressed"))
+    } else {
+        crate::steps::exports::compression(&op.compress, state)
     }
 }
 

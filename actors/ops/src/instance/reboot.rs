@@ -148,9 +148,10 @@ impl LogicalUnit for InstanceReboot {
         if runs {
             let is_asked = self.reboot_type != RebootType::Soft;
             let timeout = if is_asked { self.shutdown_timeout.0 } else { Millis(0) };
-            steps.push(match keeps_disks {
-                true => guest::stop_with_disks_step(&plan.instance, timeout),
-                false => guest::stop_step(&plan.instance, timeout, false),
+            steps.push(if keeps_disks {
+                guest::stop_with_disks_step(&plan.instance, timeout)
+            } else {
+                guest::stop_step(&plan.instance, timeout, false)
             });
         } else if plan.before == Before::Ended {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));

@@ -98,9 +98,10 @@ fn remove_disk(
     let index = disk.index;
     let primary = instance.primary;
     instance.nodes().map(move |node| {
-        let name = match node == primary {
-            true => format!("remove disk {index}"),
-            false => format!("remove the replica of disk {index}"),
+        let name = if node == primary {
+            format!("remove disk {index}")
+        } else {
+            format!("remove the replica of disk {index}")
         };
         Step::new(name, Act::call(node, DiskRemove { disk: instance.volume(disk, node) }))
             .may_fail_if(ignored)

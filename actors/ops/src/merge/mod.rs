@@ -119,14 +119,12 @@ impl Draft<'_> {
 
     /// A default that the clusters do not share.
     fn differs(&mut self, text: String) {
-        match self.asked.is_strict {
-            true => {
-                self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
-            }
-            false => self
-                .report
+        if self.asked.is_strict {
+            self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
+        } else {
+            self.report
                 .warnings
-                .push(format!("{text}; its instances and nodes will inherit this cluster's")),
+                .push(format!("{text}; its instances and nodes will inherit this cluster's"))
         }
     }
 

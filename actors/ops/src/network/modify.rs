@@ -15,9 +15,10 @@ impl LogicalUnit for NetworkSetParams {
     type Plan = Network;
 
     fn arguments(&self) -> Result<(), Fault> {
-        match *self == Self::new(self.network_name.clone()) {
-            true => Err(wrong_input("Please pass at least one modification")),
-            false => Ok(()),
+        if *self == Self::new(self.network_name.clone()) {
+            Err(wrong_input("Please pass at least one modification"))
+        } else {
+            Ok(())
         }
     }
 

@@ -25,9 +25,10 @@ impl<'a> Asked<'a> {
         let named = |name: &NodeName| {
             state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
         };
-        let mut nodes: Vec<&Arc<Node>> = match names.is_empty() {
-            true => state.nodes.values().collect(),
-            false => names.iter().map(named).collect::<Result<_, _>>()?,
+        let mut nodes: Vec<&Arc<Node>> = if names.is_empty() {
+            state.nodes.values().collect()
+        } else {
+            names.iter().map(named).collect::<Result<_, _>>()?
         };
         nodes.retain(|node| !node.offline);
         nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
@@ -95,8 +96,9 @@ pub(crate) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Faul
 /// A node that can be told to do something.
 pub(crate) fn usable<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Arc<Node>, Fault> {
     let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
-    match node.offline {
-        true => Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline"))),
-        false => Ok(node),
+    if node.offline {
+        Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline")))
+    } else {
+        Ok(node)
     }
 }

@@ -84,9 +84,10 @@ impl LogicalUnit for NodeSetParams {
     /// All nodes where another may become a candidate: its flags change too.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let node = find(self, state)?;
-        let levels = match self.auto_promote && might_demote(self) {
-            true => [LockLevel::Node, LockLevel::NodeRes].map(LockName::set),
-            false => [LockName::node(node.uuid), LockName::node_res(node.uuid)],
+        let levels = if self.auto_promote && might_demote(self) {
+            [LockLevel::Node, LockLevel::NodeRes].map(LockName::set)
+        } else {
+            [LockName::node(node.uuid), LockName::node_res(node.uuid)]
         };
         let nodes = levels.map(|name| (name, LockMode::Exclusive)).into_iter();
         let comes_back = Case { op: self, state, node }.brings_back();
@@ -108,9 +109,10 @@ impl LogicalUnit for NodeSetParams {
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         let Ok(node) = find(self, state) else { return Vec::new() };
-        match (Case { op: self, state, node }).brings_back() {
-            true => returned::more_facts(state, facts, node),
-            false => Vec::new(),
+        if (Case { op: self, state, node }).brings_back() {
+            returned::more_facts(state, facts, node)
+        } else {
+            Vec::new()
         }
     }
 
@@ -135,9 +137,10 @@ impl LogicalUnit for NodeSetParams {
             old_guests = returned::old_guests(state, facts, node)?;
         }
         lines.extend(secondary::check(self, state, node)?);
-        let promoted = match self.auto_promote && might_demote(self) {
-            true => Promoted::without(state, &BTreeSet::from([node.uuid])),
-            false => Promoted::default(),
+        let promoted = if self.auto_promote && might_demote(self) {
+            Promoted::without(state, &BTreeSet::from([node.uuid]))
+        } else {
+            Promoted::default()
         };
         lines.extend(promoted.line());
         let change = requested_change(&case, new)?;

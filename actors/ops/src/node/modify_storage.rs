@@ -43,9 +43,10 @@ impl LogicalUnit for NodeModifyStorage {
         if self.changes.is_empty() {
             return refuse("changes: nothing to change".into());
         }
-        match is_plain_path(&self.name) {
-            true => Ok(()),
-            false => refuse(format!("name: {:?} is not the path of a device", self.name)),
+        if is_plain_path(&self.name) {
+            Ok(())
+        } else {
+            refuse(format!("name: {:?} is not the path of a device", self.name))
         }
     }
 

@@ -74,9 +74,10 @@ impl LogicalUnit for OobCommand {
         if self.prove {
             return Ok(one_stage([]));
         }
-        let names = match self.node_names.is_empty() {
-            true => vec![LockName::set(LockLevel::Node)],
-            false => named(self, state)?.into_iter().map(|n| LockName::node(n.uuid)).collect(),
+        let names = if self.node_names.is_empty() {
+            vec![LockName::set(LockLevel::Node)]
+        } else {
+            named(self, state)?.into_iter().map(|n| LockName::node(n.uuid)).collect()
         };
         Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
     }
@@ -91,9 +92,10 @@ impl LogicalUnit for OobCommand {
         let Some(master) = state.master else {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has no master"));
         };
-        let mut nodes = match self.node_names.is_empty() {
-            true => state.nodes.values().map(AsRef::as_ref).collect(),
-            false => named(self, state)?,
+        let mut nodes = if self.node_names.is_empty() {
+            state.nodes.values().map(AsRef::as_ref).collect()
+        } else {
+            named(self, state)?
         };
         if self.command.ends_guests() {
             match nodes.iter().find(|node| node.uuid == master) {
@@ -224,10 +226,7 @@ impl<'a> Walk<'a> {
     fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
         let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
         let told = self.ask(machine, program, self.op.command)?;
-        let told = match self.op.prove {
-            true => self.look_until_off(machine, program)?,
-            false => told,
-        };
+        let told = if self.op.prove { self.look_until_off(machine, program)? } else { told };
         let (OobOutcome::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
             return Some(told);
         };

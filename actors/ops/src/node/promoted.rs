@@ -85,9 +85,10 @@ fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bo
 /// Waits until a node holds the log, or does not. Where that takes too long the opcode ends with a
 /// warning: nothing is lost by it, the leader goes on.
 pub(crate) fn await_holder(node: NodeUuid, name: &str, holds: bool) -> Step {
-    let name = match holds {
-        true => format!("replicate the log to node {name}"),
-        false => format!("remove the log from node {name}"),
+    let name = if holds {
+        format!("replicate the log to node {name}")
+    } else {
+        format!("remove the log from node {name}")
     };
     Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail()
 }

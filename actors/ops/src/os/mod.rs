@@ -38,9 +38,10 @@ pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> b
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {
-    match guest::cluster(state)?.settings.os.forbids(os) {
-        true => Err(wrong_input(format!("Guest OS '{os}' is not allowed for installation"))),
-        false => Ok(()),
+    if guest::cluster(state)?.settings.os.forbids(os) {
+        Err(wrong_input(format!("Guest OS '{os}' is not allowed for installation")))
+    } else {
+        Ok(())
     }
 }
 

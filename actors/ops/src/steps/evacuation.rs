@@ -43,9 +43,10 @@ pub(crate) fn target_groups(
     if named.is_empty() {
         groups.extend(state.groups.keys().filter(|group| Some(**group) != from));
     }
-    match groups.is_empty() {
-        true => Err(wrong_input("There are no possible target groups")),
-        false => Ok(groups),
+    if groups.is_empty() {
+        Err(wrong_input("There are no possible target groups"))
+    } else {
+        Ok(groups)
     }
 }
 

@@ -43,9 +43,10 @@ pub(crate) fn check_change(
 }
 
 fn refuse_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
-    match ignored {
-        true => Ok(Some(format!(" - WARNING: {text}"))),
-        false => Err(Fault::new(FaultCode::PolicyViolation, text)),
+    if ignored {
+        Ok(Some(format!(" - WARNING: {text}")))
+    } else {
+        Err(Fault::new(FaultCode::PolicyViolation, text))
     }
 }
 

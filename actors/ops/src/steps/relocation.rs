@@ -434,9 +434,10 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
     let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
     // Also for a stopped instance: at its next start the old node may be gone.
-    script.say(match is_up || instance.secondary.is_some() {
-        true => "* checking disk consistency between source and target",
-        false => "* not checking disk consistency as instance is not running",
+    script.say(if is_up || instance.secondary.is_some() {
+        "* checking disk consistency between source and target"
+    } else {
+        "* not checking disk consistency as instance is not running"
     });
     for asleep in plan.asleep.iter().cloned() {
         let [_, intact] = asleep.split(&plan.lost);

@@ -44,9 +44,10 @@ impl LogicalUnit for TestJqueue {
     }
 
     fn result(&self, (): &(), _done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        match self.fail {
-            true => Err(Fault::new(FaultCode::WrongState, "the opcode was asked to fail")),
-            false => Ok(true),
+        if self.fail {
+            Err(Fault::new(FaultCode::WrongState, "the opcode was asked to fail"))
+        } else {
+            Ok(true)
         }
     }
 }

@@ -125,13 +125,14 @@ fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, found: &mut Find
     if node.offline && is_primary {
         let can_leave =
             instance.disk_template.is_everywhere() || instance.secondary.is_some_and(is_online);
-        let fix = match can_leave {
-            true => format!("run `gnt-instance failover {name}`"),
-            false => format!(
+        let fix = if can_leave {
+            format!("run `gnt-instance failover {name}`")
+        } else {
+            format!(
                 "run `gnt-node modify --offline no {node_name}` when the node is back; if it is \
                  lost, `gnt-instance shutdown --ignore-offline {name}` and `gnt-instance \
                  recreate-disks -I hail {name}` make empty disks"
-            ),
+            )
         };
         let text = format!("instance lives on offline node {node_name}");
         let is_error = instance.admin_state == AdminState::Up;
@@ -176,12 +177,13 @@ fn of_defect(
     let replace = || format!("run `gnt-instance replace-disks --on-{side} {name}`");
     Some(match defect {
         DiskDefect::Missing => {
-            let fix = match disk.template().is_mirrored() {
-                true => replace(),
-                false => format!(
+            let fix = if disk.template().is_mirrored() {
+                replace()
+            } else {
+                format!(
                     "if it is lost, stop the instance and remove its snapshots; then \
                      `gnt-instance recreate-disks --disk {index} {name}` makes an empty one"
-                ),
+                )
             };
             Problem::new(Code::InstanceMissingDisk, format!("{} is missing", subject()), fix)
         }
@@ -197,15 +199,14 @@ fn of_defect(
         DiskDefect::Size(size) => Problem::new(
             Code::InstanceFaultyDisk,
             format!("{} has {size} instead of {}", subject(), disk.size),
-            match disk.template().is_mirrored() {
-                true => format!(
+            if disk.template().is_mirrored() {
+                format!(
                     "{}, or `gnt-cluster repair-disk-sizes {name}` if the other replica has that \
                      size too",
                     replace()
-                ),
-                false => {
-                    format!("if no data was cut off, run `gnt-cluster repair-disk-sizes {name}`")
-                }
+                )
+            } else {
+                format!("if no data was cut off, run `gnt-cluster repair-disk-sizes {name}`")
             },
         ),
         DiskDefect::Unknown(why) => Problem::new(

@@ -40,11 +40,10 @@ fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
     let name = node.name.as_str();
     let failure = evidence.examined.get(&node.uuid).and_then(|it| it.found.as_ref().err());
     // A node that is connected may run guests, and must not be marked offline.
-    let fix = match evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
-        true => "run `gantry doctor` there".to_owned(),
-        false => format!(
-            "run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`"
-        ),
+    let fix = if evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
+        "run `gantry doctor` there".to_owned()
+    } else {
+        format!("run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`")
     };
     match failure {
         Some(ExaminationFailure { code: Code::NodeRpc, reason }) => {

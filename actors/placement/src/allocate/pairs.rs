@@ -27,9 +27,10 @@ impl Allocator<'_> {
         primaries: &[NodeIdx],
         secondaries: &[NodeIdx],
     ) -> Attempts<f64> {
-        match balance.is_plain() {
-            true => self.pairs_by::<PLAIN>(balance, instance, primaries, secondaries),
-            false => self.pairs_by::<ALL>(balance, instance, primaries, secondaries),
+        if balance.is_plain() {
+            self.pairs_by::<PLAIN>(balance, instance, primaries, secondaries)
+        } else {
+            self.pairs_by::<ALL>(balance, instance, primaries, secondaries)
         }
     }
 
@@ -129,9 +130,10 @@ impl<const N: usize> Search<'_, N> {
             match possible {
                 Ok(other) => {
                     let place = Place { primary, secondary: Some(node) };
-                    let faults = match self.demand.is_forthcoming {
-                        true => 0,
-                        false => cluster.misplacement(self.demand, place),
+                    let faults = if self.demand.is_forthcoming {
+                        0
+                    } else {
+                        cluster.misplacement(self.demand, place)
                     };
                     let with = (&shift, guests);
                     let score = self.outlook.score_of_pair(with, other, faults + new_pairs);

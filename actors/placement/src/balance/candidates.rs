@@ -40,9 +40,10 @@ pub(crate) struct Search<'a> {
 impl<'a> Search<'a> {
     /// Offers all moves of an instance.
     pub(crate) fn offer_all(&'a self, instance: InstanceIdx, offers: &mut impl Offers) {
-        match self.outlook.balance().is_plain() {
-            true => self.offer_moves::<PLAIN>(instance, offers),
-            false => self.offer_moves::<ALL>(instance, offers),
+        if self.outlook.balance().is_plain() {
+            self.offer_moves::<PLAIN>(instance, offers)
+        } else {
+            self.offer_moves::<ALL>(instance, offers)
         }
     }
 
@@ -204,8 +205,9 @@ impl<'a, const N: usize> Guest<'a, N> {
 }
 
 fn misplacement(cluster: &Cluster, demand: &Demand, place: Place) -> i64 {
-    match cluster.capacity(place.primary).is_offline || demand.is_forthcoming {
-        true => 0,
-        false => cluster.misplacement(demand, place),
+    if cluster.capacity(place.primary).is_offline || demand.is_forthcoming {
+        0
+    } else {
+        cluster.misplacement(demand, place)
     }
 }

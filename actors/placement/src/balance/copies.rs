@@ -121,9 +121,10 @@ impl<'a, const N: usize> Copies<'a, N> {
             return;
         }
         self.offer_as_primary(node, &comes, offers);
-        let other = match guest.force_primary == guest.force_secondary {
-            true => usual,
-            false => keeper(guest.force_primary),
+        let other = if guest.force_primary == guest.force_secondary {
+            usual
+        } else {
+            keeper(guest.force_primary)
         };
         if self.may_use_both
             && let (Some((n_faults, of_guests)), Some(keeper)) = (self.promoted, other)

@@ -209,9 +209,10 @@ impl Load {
         if demand.is_local {
             self.planned.with_disks(capacity, demand).check_disks(capacity, true, false)?;
         }
-        match self.planned.n_vcpus + demand.n_vcpus > capacity.n_vcpus_max {
-            true => Err(FailMode::Cpu),
-            false => Ok(()),
+        if self.planned.n_vcpus + demand.n_vcpus > capacity.n_vcpus_max {
+            Err(FailMode::Cpu)
+        } else {
+            Ok(())
         }
     }
 

@@ -148,10 +148,7 @@ fn beyond(
     if is_beyond(instance.n_vcpus, |spec| spec.n_cpus) {
         return Err(FailMode::Cpu);
     }
-    let spindles = match exclusive_storage {
-        true => instance.spindles(),
-        false => Some(instance.spindle_use),
-    };
+    let spindles = if exclusive_storage { instance.spindles() } else { Some(instance.spindle_use) };
     if spindles.is_none_or(|spindles| is_beyond(spindles, |spec| spec.spindle_use)) {
         return Err(FailMode::Spindles);
     }

@@ -92,9 +92,10 @@ impl<'a> Searcher<'a> {
         let is_cleared =
             |node: NodeIdx| fastrand::Rng::with_seed(salt ^ u64::from(node.0)).f64() < dropped;
         for step in steps {
-            let is_dropped = match by_node {
-                true => is_cleared(step.from.primary) || is_cleared(step.to.primary),
-                false => self.dice.f64() < dropped,
+            let is_dropped = if by_node {
+                is_cleared(step.from.primary) || is_cleared(step.to.primary)
+            } else {
+                self.dice.f64() < dropped
             };
             if !is_dropped {
                 self.state.bring(step.instance, step.to, self.options);

@@ -55,9 +55,10 @@ impl Look<'_> {
             chosen.extend_from_slice(targets);
             return true;
         }
-        match self.outlook.balance().is_plain() {
-            true => self.estimate::<PLAIN>(targets, chosen),
-            false => self.estimate::<ALL>(targets, chosen),
+        if self.outlook.balance().is_plain() {
+            self.estimate::<PLAIN>(targets, chosen)
+        } else {
+            self.estimate::<ALL>(targets, chosen)
         }
     }
 

@@ -207,9 +207,12 @@ fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> 
 /// Instances that are on other nodes than before; not those that only changed the roles of theirs.
 fn moved(cluster: &Cluster, before: &Layout, after: &Layout) -> Vec<(InstanceIdx, Place)> {
     let is_moved = |instance: InstanceIdx| {
-        let place = |layout: &Layout| match cluster.demand(instance).has_secondary {
-            true => layout.place(instance),
-            false => Place { secondary: None, ..layout.place(instance) },
+        let place = |layout: &Layout| {
+            if cluster.demand(instance).has_secondary {
+                layout.place(instance)
+            } else {
+                Place { secondary: None, ..layout.place(instance) }
+            }
         };
         let old = place(before);
         let new = place(after);

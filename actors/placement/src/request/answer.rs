@@ -101,24 +101,27 @@ pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job 
     let instance = cluster.description.instance(instance);
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
     let instance_name = || instance.name.clone();
-    let migrate = |target: Option<NodeIdx>| match instance.is_forthcoming {
-        false => Opcode::Migrate {
-            instance_name: instance_name(),
-            target_node: target.map(name),
-            allow_runtime_changes: false,
-            ignore_ipolicy: false,
-            cleanup: false,
-            allow_failover: true,
-            ignore_hvversions: true,
-        },
-        true => Opcode::Failover {
-            instance_name: instance_name(),
-            shutdown_timeout: SHUTDOWN_TIMEOUT_S,
-            ignore_consistency: false,
-            target_node: target.map(name),
-            ignore_ipolicy: false,
-            cleanup: false,
-        },
+    let migrate = |target: Option<NodeIdx>| {
+        if instance.is_forthcoming {
+            Opcode::Failover {
+                instance_name: instance_name(),
+                shutdown_timeout: SHUTDOWN_TIMEOUT_S,
+                ignore_consistency: false,
+                target_node: target.map(name),
+                ignore_ipolicy: false,
+                cleanup: false,
+            }
+        } else {
+            Opcode::Migrate {
+                instance_name: instance_name(),
+                target_node: target.map(name),
+                allow_runtime_changes: false,
+                ignore_ipolicy: false,
+                cleanup: false,
+                allow_failover: true,
+                ignore_hvversions: true,
+            }
+        }
     };
     let replace = |node: NodeIdx| Opcode::ReplaceDisks {
         instance_name: instance_name(),

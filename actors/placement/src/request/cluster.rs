@@ -88,9 +88,10 @@ fn read_node(
     // What a node that does not answer has is not in the request.
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
     let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
-    let n_spindles = match exclusive_storage {
-        true => whole("total_spindles")?,
-        false => parameters.count("spindle_count")?,
+    let n_spindles = if exclusive_storage {
+        whole("total_spindles")?
+    } else {
+        parameters.count("spindle_count")?
     };
     Ok(Node {
         total_memory_mib: size("total_memory")?,

@@ -76,9 +76,10 @@ impl Desk<'_> {
         options.restrict_to = options.restrict_to.or_else(|| new.restrict_to.clone());
         let cluster = &*self.cluster;
         let layout = &*self.layout;
-        let allocated = match dedicated {
-            true => wanted.allocate_dedicated(cluster, layout, &options),
-            false => wanted.allocate(cluster, layout, &options),
+        let allocated = if dedicated {
+            wanted.allocate_dedicated(cluster, layout, &options)
+        } else {
+            wanted.allocate(cluster, layout, &options)
         };
         match allocated.as_ref().map(|allocated| &allocated.change) {
             Ok(Some(change)) => self.layout.make(self.cluster, change),

@@ -72,9 +72,10 @@ impl Footprint {
         };
         let kept = kept_mib * capacity.units[RESERVED];
         let at = (old, capacity);
-        let (sign, reserved) = match comes {
-            true => (1.0, (kept - old[RESERVED]).max(0.0)),
-            false => (-1.0, -kept.min(old[RESERVED])),
+        let (sign, reserved) = if comes {
+            (1.0, (kept - old[RESERVED]).max(0.0))
+        } else {
+            (-1.0, -kept.min(old[RESERVED]))
         };
         let of_disks = rise::<N>(outlook, at, self.copies(capacity), 0, sign);
         Estimate {

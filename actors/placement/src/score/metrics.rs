@@ -132,9 +132,10 @@ fn part(free: i64, total: f64) -> f64 {
 /// Free disk space, or free spindles with exclusive storage, beside all that the node has.
 #[inline]
 pub(crate) fn free_disk(capacity: &Capacity, resources: &Resources) -> f64 {
-    match capacity.exclusive_storage {
-        true => part(resources.n_free_spindles, fraction(capacity.n_spindles)),
-        false => part(resources.free_disk_mib, capacity.total_disk_mib),
+    if capacity.exclusive_storage {
+        part(resources.n_free_spindles, fraction(capacity.n_spindles))
+    } else {
+        part(resources.free_disk_mib, capacity.total_disk_mib)
     }
 }
 
@@ -181,9 +182,10 @@ pub(crate) fn lanes_of(capacity: &Capacity, load: &Load) -> Lanes {
 /// What one unit of what an instance has counts on a node, lane by lane.
 pub(crate) fn units(capacity: &Capacity) -> Lanes {
     let share = |total: f64| if total == 0.0 { 0.0 } else { 1.0 / total };
-    let disk = match capacity.exclusive_storage {
-        true => share(fraction(capacity.n_spindles)),
-        false => share(capacity.total_disk_mib),
+    let disk = if capacity.exclusive_storage {
+        share(fraction(capacity.n_spindles))
+    } else {
+        share(capacity.total_disk_mib)
     };
     let memory = 1.0 / capacity.total_memory_mib;
     let vcpus = 1.0 / capacity.n_cpus / capacity.cpu_speed;

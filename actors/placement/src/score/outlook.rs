@@ -96,10 +96,7 @@ impl<'a> Outlook<'a> {
 
     /// The present score.
     pub(crate) fn present(&self) -> f64 {
-        match self.balance.is_plain {
-            true => self.score::<PLAIN>(&[], 0),
-            false => self.score::<ALL>(&[], 0),
-        }
+        if self.balance.is_plain { self.score::<PLAIN>(&[], 0) } else { self.score::<ALL>(&[], 0) }
     }
 
     pub(crate) fn balance(&self) -> &'a Balance {
@@ -108,9 +105,10 @@ impl<'a> Outlook<'a> {
 
     /// About what the score would be after a change.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
-        match self.balance.is_plain {
-            true => self.score_with::<PLAIN>(cluster, layout, change),
-            false => self.score_with::<ALL>(cluster, layout, change),
+        if self.balance.is_plain {
+            self.score_with::<PLAIN>(cluster, layout, change)
+        } else {
+            self.score_with::<ALL>(cluster, layout, change)
         }
     }
 
@@ -157,9 +155,10 @@ impl<'a> Outlook<'a> {
         old: &Load,
         new: &Load,
     ) -> i64 {
-        match self.balance.counts(node) {
-            true => Counts::of(capacity, new).weighted() - Counts::of(capacity, old).weighted(),
-            false => 0,
+        if self.balance.counts(node) {
+            Counts::of(capacity, new).weighted() - Counts::of(capacity, old).weighted()
+        } else {
+            0
         }
     }
 

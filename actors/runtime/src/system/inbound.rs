@@ -212,9 +212,10 @@ impl Dispatcher {
                 result = passed_on => result,
                 () = left => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
             };
-            match gate.is_some_and(|gate| gate.is_crashed()) {
-                true => answer.silence(),
-                false => answer.send(result),
+            if gate.is_some_and(|gate| gate.is_crashed()) {
+                answer.silence()
+            } else {
+                answer.send(result)
             }
         });
     }

@@ -149,9 +149,10 @@ impl Twin {
         let has_voters = |twin: &Self| {
             twin.store().is_some_and(|store| store.members().voters == [kept.voters.clone()])
         };
-        match self.until(SOON, has_voters).await? {
-            true => Ok(()),
-            false => Err(DaemonError::Input("the voting nodes are changing; try again".into())),
+        if self.until(SOON, has_voters).await? {
+            Ok(())
+        } else {
+            Err(DaemonError::Input("the voting nodes are changing; try again".into()))
         }
     }
 

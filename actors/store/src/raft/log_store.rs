@@ -166,9 +166,8 @@ impl LogShared {
     /// just before that of an earlier entry. If it is long before, that entry is of a clock that
     /// was wrong and has been corrected.
     pub(crate) fn stamp(&self, now: Timestamp) -> Timestamp {
-        let stamped = |earlier: u64| match earlier > now.0 + CLOCK_SLACK.0 * 1000 {
-            true => now.0,
-            false => earlier.max(now.0),
+        let stamped = |earlier: u64| {
+            if earlier > now.0 + CLOCK_SLACK.0 * 1000 { now.0 } else { earlier.max(now.0) }
         };
         let update = |earlier| Some(stamped(earlier));
         let earlier = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);

@@ -263,16 +263,16 @@ fn list_or_none(words: &[String]) -> Info {
 }
 
 fn texts(values: &BTreeMap<String, String>) -> Info {
-    match values.is_empty() {
-        true => none(),
-        false => Info::map(values.iter().map(|(key, value)| (key, Info::text(value))).collect()),
+    if values.is_empty() {
+        none()
+    } else {
+        Info::map(values.iter().map(|(key, value)| (key, Info::text(value))).collect())
     }
 }
 
 fn uid_pool(settings: &ClusterSettings) -> String {
-    let ranges = settings.uid_pool.iter().map(|(lower, higher)| match lower == higher {
-        true => lower.to_string(),
-        false => format!("{lower}-{higher}"),
+    let ranges = settings.uid_pool.iter().map(|(lower, higher)| {
+        if lower == higher { lower.to_string() } else { format!("{lower}-{higher}") }
     });
     ranges.collect::<Vec<_>>().join(", ")
 }

@@ -101,9 +101,12 @@ fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
     let refuse = || ParseError::new("MAC prefix", text, expected);
     let bytes: Vec<u8> = text
         .split(':')
-        .map(|byte| match byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit()) {
-            true => u8::from_str_radix(byte, 16).map_err(|_| refuse()),
-            false => Err(refuse()),
+        .map(|byte| {
+            if byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit()) {
+                u8::from_str_radix(byte, 16).map_err(|_| refuse())
+            } else {
+                Err(refuse())
+            }
         })
         .collect::<Result<_, _>>()?;
     match bytes.as_slice() {

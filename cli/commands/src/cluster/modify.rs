@@ -149,9 +149,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let may_submit = op.instance_communication_network.is_some();
     let request = ctx.request(op, &args.job.op());
-    match may_submit {
-        true => gantry_framework::jobs::run_with_follow_ups(ctx, request, args.job.submit).await,
-        false => run_one(ctx, request, args.job.submit).await.map(drop),
+    if may_submit {
+        gantry_framework::jobs::run_with_follow_ups(ctx, request, args.job.submit).await
+    } else {
+        run_one(ctx, request, args.job.submit).await.map(drop)
     }
 }
 

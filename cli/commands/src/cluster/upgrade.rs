@@ -66,9 +66,10 @@ fn read_program(file: &Path) -> std::io::Result<Vec<u8>> {
     let about = file.metadata()?;
     let is_small = about.is_file() && about.len() <= PROGRAM_BYTES_MAX;
     let program = if is_small { std::fs::read(file)? } else { Vec::new() };
-    match program.starts_with(b"\x7fELF") {
-        true => Ok(program),
-        false => Err(std::io::Error::other("it is not a program")),
+    if program.starts_with(b"\x7fELF") {
+        Ok(program)
+    } else {
+        Err(std::io::Error::other("it is not a program"))
     }
 }
 

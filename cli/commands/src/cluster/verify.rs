@@ -90,9 +90,10 @@ pub(super) async fn run_for_groups<O: Operation>(
 
 /// Exit code 1 without another word, unless all is well.
 pub(super) fn outcome(is_good: bool) -> Result<(), CommandError> {
-    match is_good {
-        true => Ok(()),
-        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    if is_good {
+        Ok(())
+    } else {
+        Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
     }
 }
 

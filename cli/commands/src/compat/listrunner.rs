@@ -94,9 +94,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.say(&format!("{host}: {word}, see {}", log.display()))?;
     }
     ctx.set_document(json!({ "hosts": hosts, "failed": failed }));
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(CommandError::failure(format!("it failed on {}", failed.join(", ")))),
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(CommandError::failure(format!("it failed on {}", failed.join(", "))))
     }
 }
 

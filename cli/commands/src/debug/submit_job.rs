@@ -52,10 +52,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let say = |ctx: &mut Context<'_>, line: &str| match args.timing_stats {
-        true => ctx.say(line),
-        false => Ok(()),
-    };
+    let say =
+        |ctx: &mut Context<'_>, line: &str| if args.timing_stats { ctx.say(line) } else { Ok(()) };
     say(ctx, "Loading...")?;
     let jobs = load(ctx, &args)?;
     let n_ops: usize = jobs.iter().map(|(_, job)| job.ops.len()).sum();

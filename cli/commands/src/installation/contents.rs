@@ -48,12 +48,11 @@ pub(crate) fn files(
     add(Directory::Units, unit::GATEWAY, Content::Text(gateway.into()));
     for link in LINKS {
         // Relative links also work below another root.
-        match link.is_placement_tool() {
-            true => add(Directory::Programs, link.name(), Content::Link(GANTRY.into())),
-            false => {
-                let target = Path::new("../bin").join(GANTRY);
-                add(Directory::AdminPrograms, link.name(), Content::Link(target));
-            }
+        if link.is_placement_tool() {
+            add(Directory::Programs, link.name(), Content::Link(GANTRY.into()))
+        } else {
+            let target = Path::new("../bin").join(GANTRY);
+            add(Directory::AdminPrograms, link.name(), Content::Link(target));
         }
     }
     for program in Program::ALL {

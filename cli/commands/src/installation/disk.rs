@@ -42,9 +42,10 @@ pub(crate) fn failed<'a>(
 /// When they cannot.
 pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
     let existing = dir.ancestors().find(|dir| dir.symlink_metadata().is_ok()).unwrap_or(dir);
-    let writable = match existing.is_dir() {
-        true => access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(Into::into),
-        false => Err(ErrorKind::NotADirectory.into()),
+    let writable = if existing.is_dir() {
+        access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(Into::into)
+    } else {
+        Err(ErrorKind::NotADirectory.into())
     };
     writable.map_err(failed("write to the directory", existing))
 }

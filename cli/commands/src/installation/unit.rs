@@ -36,9 +36,10 @@ fn word(path: &Path) -> Result<String, CommandError> {
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
     // A percent sign begins a specifier, a dollar sign a variable.
     let escaped = escaped.replace('%', "%%").replace('$', "$$");
-    match escaped.contains(char::is_whitespace) || escaped != text {
-        true => Ok(format!("\"{escaped}\"")),
-        false => Ok(escaped),
+    if escaped.contains(char::is_whitespace) || escaped != text {
+        Ok(format!("\"{escaped}\""))
+    } else {
+        Ok(escaped)
     }
 }
 

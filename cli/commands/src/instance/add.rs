@@ -348,9 +348,10 @@ impl NewInstanceArgs {
         let imports = mode == CreateMode::Import;
         let pair = self.node.as_ref();
         Ok(InstanceCreate {
-            disks: match imports && self.os_size.is_none() && self.disks.is_empty() {
-                true => Vec::new(),
-                false => collect_disks(disk_template, self.os_size, &self.disks)?,
+            disks: if imports && self.os_size.is_none() && self.disks.is_empty() {
+                Vec::new()
+            } else {
+                collect_disks(disk_template, self.os_size, &self.disks)?
             },
             nics: collect_nics(self.no_nics || (imports && self.net.is_empty()), &self.net)?,
             no_nics: imports && self.no_nics,

@@ -152,16 +152,15 @@ pub(crate) async fn connect(
     name: &InstanceName,
     start: &str,
 ) -> Result<(), CommandError> {
-    let raw = match ctx.io.stdin_is_terminal {
-        true => {
-            ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
-            let terminal = ctx.io.terminal.clone();
-            Some(terminal.raw().map_err(|source| {
-                let action = "switch the terminal to raw mode";
-                CommandError::new(CommandErrorKind::Failed, Failure::Stream { action, source })
-            })?)
-        }
-        false => None,
+    let raw = if ctx.io.stdin_is_terminal {
+        ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
+        let terminal = ctx.io.terminal.clone();
+        Some(terminal.raw().map_err(|source| {
+            let action = "switch the terminal to raw mode";
+            CommandError::new(CommandErrorKind::Failed, Failure::Stream { action, source })
+        })?)
+    } else {
+        None
     };
     let end = attach(ctx, line, raw.is_some()).await;
     // The terminal is put back before anything else is said.
@@ -193,9 +192,10 @@ fn command_line(ctx: &Context<'_>, name: &InstanceName) -> Vec<String> {
 
 fn shell_word(text: &str) -> String {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./:,+@%=[]".contains(&b);
-    match !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if !text.is_empty() && text.bytes().all(is_plain) && !text.contains(['[', ']']) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

@@ -58,18 +58,20 @@ impl Line {
     fn read(&self, offset: u64) -> Reading {
         let Self { client, instance, is_here } = self.clone();
         async move {
-            match is_here {
-                true => client.read_local_console(instance, offset, READ_WAIT).await,
-                false => client.read_console(instance, offset, READ_WAIT).await,
+            if is_here {
+                client.read_local_console(instance, offset, READ_WAIT).await
+            } else {
+                client.read_console(instance, offset, READ_WAIT).await
             }
         }
         .boxed()
     }
 
     async fn write(&self, keys: Vec<u8>) -> Result<(), ClientError> {
-        match self.is_here {
-            true => self.client.write_local_console(self.instance, keys).await,
-            false => self.client.write_console(self.instance, keys).await,
+        if self.is_here {
+            self.client.write_local_console(self.instance, keys).await
+        } else {
+            self.client.write_console(self.instance, keys).await
         }
     }
 }

@@ -72,12 +72,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
     let name = found.pop().unwrap_or(args.instance_name);
     if !args.force && args.job.takes_effect() {
-        let what = match args.cleanup {
-            true => format!(
+        let what = if args.cleanup {
+            format!(
                 "Instance {name} will be recovered from a failed migration. Note that the \
                  migration procedure (including cleanup)"
-            ),
-            false => format!("Instance {name} will be migrated. Note that migration"),
+            )
+        } else {
+            format!("Instance {name} will be migrated. Note that migration")
         };
         let question = format!(
             "{what} might impact the instance if anything goes wrong (e.g. due to bugs in the \
@@ -86,9 +87,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ask(ctx, &question, &format!("Migrate instance {name}")).await?;
     }
     let op = InstanceMigrate {
-        mode: match args.non_live {
-            true => Some(MigrationMode::NonLive),
-            false => args.migration_mode.as_deref().and_then(MigrationMode::from_word),
+        mode: if args.non_live {
+            Some(MigrationMode::NonLive)
+        } else {
+            args.migration_mode.as_deref().and_then(MigrationMode::from_word)
         },
         cleanup: args.cleanup,
         target_node: args.target_node,

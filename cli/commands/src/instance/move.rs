@@ -60,9 +60,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
     };
     if !force && job.takes_effect() {
-        let how = match live || snode.is_some() {
-            true => "Its disks are copied while it runs",
-            false => "This requires a shutdown of the instance",
+        let how = if live || snode.is_some() {
+            "Its disks are copied while it runs"
+        } else {
+            "This requires a shutdown of the instance"
         };
         let question = format!("Instance {instance_name} will be moved. {how}. Continue?");
         ask(ctx, &question, &format!("Move instance {instance_name}")).await?;

@@ -22,8 +22,9 @@ pub(crate) struct Args {
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
     let has_expired = ctx.machine.certificate_end(&args.file)? < (ctx.io.now)();
     ctx.set_document(json!({ "has_expired": has_expired }));
-    match has_expired {
-        true => ctx.warn(&format!("{}: the certificate has expired", args.file.display())),
-        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    if has_expired {
+        ctx.warn(&format!("{}: the certificate has expired", args.file.display()))
+    } else {
+        Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
     }
 }

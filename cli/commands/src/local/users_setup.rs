@@ -44,8 +44,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.say(&format!("Created the user {USER}."))?;
     }
     ctx.set_document(json!({ "created": created }));
-    match created.is_empty() {
-        true => Ok(()),
-        false => ctx.say("Add users with `gpasswd -a USER GROUP`, and restart the daemon."),
+    if created.is_empty() {
+        Ok(())
+    } else {
+        ctx.say("Add users with `gpasswd -a USER GROUP`, and restart the daemon.")
     }
 }

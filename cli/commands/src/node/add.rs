@@ -97,10 +97,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if args.no_ssh_key_check || args.no_node_setup {
         ctx.warn("Note: ssh options are ignored, because nodes use certificates.")?;
     }
-    let (terms, change) = match args.readd {
-        true => readd_terms(ctx, &args).await?,
-        false => (terms(ctx, &args).await?, None),
-    };
+    let (terms, change) =
+        if args.readd { readd_terms(ctx, &args).await? } else { (terms(ctx, &args).await?, None) };
     let readd = change.map(Box::new);
     let reason = ctx.reason();
     let name = args.node_name;
@@ -134,9 +132,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let expires = format_time(issued.expires, &(ctx.io.time_zone)());
     ctx.say(&format!("Token for node {name}, valid until {expires}:"))?;
     ctx.say(&format!("\n  {}\n", issued.token))?;
-    match args.readd {
-        true => ctx.say(&format!("Run on {name}, as root, while no daemon runs there:"))?,
-        false => ctx.say(&format!("Run on {name}, as root:"))?,
+    if args.readd {
+        ctx.say(&format!("Run on {name}, as root, while no daemon runs there:"))?
+    } else {
+        ctx.say(&format!("Run on {name}, as root:"))?
     }
     ctx.say(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
     ctx.say("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;

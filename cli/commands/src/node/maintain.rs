@@ -97,9 +97,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let guests: Vec<Guest> = client.list(&[]).await?;
     let instances: BTreeMap<InstanceName, Guest> =
         guests.into_iter().map(|guest| (guest.name.clone(), guest)).collect();
-    let moves = match args.revert {
-        true => instances.values().filter_map(|guest| way_back(guest, &node)).collect(),
-        false => ways_out(ctx, &client, &node).await?,
+    let moves = if args.revert {
+        instances.values().filter_map(|guest| way_back(guest, &node)).collect()
+    } else {
+        ways_out(ctx, &client, &node).await?
     };
     // The allocator knows where there is room, but not whether a guest can migrate as it runs.
     for op in moves.iter().filter(|_| !args.revert).filter_map(|it| it.op.clone()) {
@@ -202,9 +203,10 @@ fn job(
         guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG)));
     let object = TagObject::Instance(instance);
     let tags = vec![format!("{HOME_TAG}{node}")];
-    let ops = match is_back {
-        true => [op, Some(TagsDel { object, tags }.into())],
-        false => [(!has_home).then(|| TagsSet { object, tags }.into()), op],
+    let ops = if is_back {
+        [op, Some(TagsDel { object, tags }.into())]
+    } else {
+        [(!has_home).then(|| TagsSet { object, tags }.into()), op]
     };
     NewJob {
         ops: ops.into_iter().flatten().map(|op| ctx.request(op, &OpOptions::default())).collect(),

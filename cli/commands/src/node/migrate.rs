@@ -58,9 +58,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let op = NodeMigrate {
         node_name: args.node_name,
-        mode: match args.non_live {
-            true => Some(MigrationMode::NonLive),
-            false => args.migration_mode.as_deref().and_then(MigrationMode::from_word),
+        mode: if args.non_live {
+            Some(MigrationMode::NonLive)
+        } else {
+            args.migration_mode.as_deref().and_then(MigrationMode::from_word)
         },
         live: None,
         target_node: args.target_node,

@@ -27,9 +27,12 @@ fn validity(found: &Value) -> String {
 }
 
 fn status(found: &Value) -> String {
-    let list = |what: &str, all: Vec<String>| match all.is_empty() {
-        true => format!(" [no {what}]"),
-        false => format!(" [{what}: {}]", all.join(", ")),
+    let list = |what: &str, all: Vec<String>| {
+        if all.is_empty() {
+            format!(" [no {what}]")
+        } else {
+            format!(" [{what}: {}]", all.join(", "))
+        }
     };
     let has = |version: u32| items(&found[5]).iter().any(|it| it.as_u64() >= Some(version.into()));
     let mut text = format!("{} (path: {})", validity(found), leaf(&found[0]));

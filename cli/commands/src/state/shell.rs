@@ -64,9 +64,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
     }
     // A person has seen the errors, and a script has not.
-    match has_failed && !ctx.io.stdin_is_terminal {
-        true => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
-        false => Ok(()),
+    if has_failed && !ctx.io.stdin_is_terminal {
+        Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
+    } else {
+        Ok(())
     }
 }
 
@@ -171,8 +172,9 @@ async fn verify(ctx: &mut Context<'_>) -> Result<(), CommandError> {
     let parts = verdict.parts.iter().filter(|part| part.group.is_none());
     let problems: Vec<_> = parts.flat_map(|part| &part.findings).map(|it| &it.problem).collect();
     problems.iter().try_for_each(|it| ctx.say(&format!("{}; {}", it.text, it.fix)))?;
-    match problems.iter().any(|problem| problem.is_error) {
-        true => Err(CommandError::failure("the configuration has errors")),
-        false => ctx.say("The configuration has no errors."),
+    if problems.iter().any(|problem| problem.is_error) {
+        Err(CommandError::failure("the configuration has errors"))
+    } else {
+        ctx.say("The configuration has no errors.")
     }
 }

@@ -20,9 +20,10 @@ pub(crate) struct Args {
 /// Of one directory: its path, whether it works, why not, and its parameters.
 fn status(found: &Value) -> String {
     let names: Vec<_> = items(&found[3]).iter().map(|it| leaf(&it[0])).collect();
-    let parameters = match names.is_empty() {
-        true => "no parameters".to_owned(),
-        false => format!("parameters: {}", names.join(", ")),
+    let parameters = if names.is_empty() {
+        "no parameters".to_owned()
+    } else {
+        format!("parameters: {}", names.join(", "))
     };
     let state =
         if found[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&found[2])) };

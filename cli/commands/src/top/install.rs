@@ -125,9 +125,10 @@ fn report(layout: &Layout, is_upgrade: bool) -> Vec<String> {
             "  systemctl daemon-reload && systemctl restart gantry".to_owned(),
         ];
     }
-    let unit = match layout.has_known_units() {
-        true => "gantry".to_owned(),
-        false => layout.unit().display().to_string(),
+    let unit = if layout.has_known_units() {
+        "gantry".to_owned()
+    } else {
+        layout.unit().display().to_string()
     };
     vec![
         done,

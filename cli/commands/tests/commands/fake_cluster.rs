@@ -309,9 +309,10 @@ impl FakeCluster {
             _ => false,
         };
         let is_wait = envelope.message.as_str() == WaitJob::WIRE_NAME;
-        match is_wait && state.submitted.values().any(is_slow) {
-            true => Duration::from_millis(2_500),
-            false => Duration::ZERO,
+        if is_wait && state.submitted.values().any(is_slow) {
+            Duration::from_millis(2_500)
+        } else {
+            Duration::ZERO
         }
     }
 

@@ -90,9 +90,10 @@ fn local_guests(has_master: bool) -> LocalGuests {
     let name = |name: &str| NodeName::new(name).expect("valid");
     LocalGuests {
         node: name("node2.example"),
-        master: match has_master {
-            true => MasterSeen::Reachable { master: name("node1.example") },
-            false => MasterSeen::Unreachable { reason },
+        master: if has_master {
+            MasterSeen::Reachable { master: name("node1.example") }
+        } else {
+            MasterSeen::Unreachable { reason }
         },
         guests: vec![
             LocalGuest { state: None, ..guest(2, "db1.example", 7) },

@@ -161,14 +161,16 @@ impl Session {
     async fn run_to(&self, args: Vec<OsString>, stdout: Box<dyn io::Write + Send>) -> Ran {
         let shared = Written::default();
         let stderr = Written::default();
-        let stdin: Box<dyn AsyncRead + Send + Unpin> = match self.stdin_is_terminal {
+        let stdin: Box<dyn AsyncRead + Send + Unpin> = if self.stdin_is_terminal {
             // A terminal stays open when nobody types.
-            true => Box::new(Typed { bytes: self.stdin.clone(), at: 0 }),
-            false => Box::new(io::Cursor::new(self.stdin.clone())),
+            Box::new(Typed { bytes: self.stdin.clone(), at: 0 })
+        } else {
+            Box::new(io::Cursor::new(self.stdin.clone()))
         };
-        let interrupt = match self.interrupted {
-            true => std::future::ready(()).boxed(),
-            false => std::future::pending().boxed(),
+        let interrupt = if self.interrupted {
+            std::future::ready(()).boxed()
+        } else {
+            std::future::pending().boxed()
         };
         let mut io = Io {
             stdout: Box::new(Tee { first: shared.clone(), second: stdout }),

@@ -46,12 +46,11 @@ impl Root {
         while let Some(dir) = open.pop() {
             for entry in dir.read_dir().expect("a directory") {
                 let path = entry.expect("an entry").path();
-                match path.is_dir() {
-                    true => open.push(path),
-                    false => {
-                        let path = path.strip_prefix(&self.path).expect("below the root");
-                        files.push(path.display().to_string());
-                    }
+                if path.is_dir() {
+                    open.push(path)
+                } else {
+                    let path = path.strip_prefix(&self.path).expect("below the root");
+                    files.push(path.display().to_string());
                 }
             }
         }

@@ -87,9 +87,10 @@ fn sample(path: &[String], command: &Command) -> Sample {
     let example = example_of(command).unwrap_or_else(|| panic!("{path:?} has no example"));
     let (names, given) = example.split_at(1 + path.len());
     let link = format!("gnt-{}", path[0]);
-    let mut words = match LINKS.iter().any(|program| program.name() == link) {
-        true => [&[link], &names[2..]].concat(),
-        false => names.to_vec(),
+    let mut words = if LINKS.iter().any(|program| program.name() == link) {
+        [&[link], &names[2..]].concat()
+    } else {
+        names.to_vec()
     };
     let n_names = words.len();
     let has = |name: &str| command.get_arguments().any(|arg| arg.get_long() == Some(name));

@@ -60,12 +60,11 @@ fn lines(plan: &JobPlan) -> Vec<String> {
 
 fn section(lines: &mut Vec<String>, title: &str, items: impl Iterator<Item = String>) {
     let items: Vec<String> = items.map(|item| format!("    - {item}")).collect();
-    match items.is_empty() {
-        true => lines.push(format!("  {title}: none")),
-        false => {
-            lines.push(format!("  {title}:"));
-            lines.extend(items);
-        }
+    if items.is_empty() {
+        lines.push(format!("  {title}: none"))
+    } else {
+        lines.push(format!("  {title}:"));
+        lines.extend(items);
     }
 }
 

@@ -47,10 +47,7 @@ impl StatusLine {
 
     /// Ends when the line is to be drawn.
     pub(super) async fn is_due(&self) {
-        match self.is_on {
-            true => sleep_until(self.next).await,
-            false => std::future::pending().await,
-        }
+        if self.is_on { sleep_until(self.next).await } else { std::future::pending().await }
     }
 
     /// Shows what the job does.

@@ -98,9 +98,8 @@ pub async fn list_fields(
     ctx.typed(resource, &[]);
     let answer = ctx.client().await?.fields(resource, names).await?;
     warn_unknown(ctx, &answer.unknown_fields)?;
-    let kind = |field: &FieldDef| match answer.unknown_fields.contains(&field.name) {
-        true => "Unknown",
-        false => kind_word(field.kind),
+    let kind = |field: &FieldDef| {
+        if answer.unknown_fields.contains(&field.name) { "Unknown" } else { kind_word(field.kind) }
     };
     if ctx.json() {
         let fields = answer.fields.iter().map(|field| {
@@ -153,11 +152,10 @@ fn warn_unknown(ctx: &mut Context<'_>, unknown: &[String]) -> Result<(), Command
 }
 
 fn refuse_unknown(unknown: Vec<String>) -> Result<(), CommandError> {
-    match unknown.is_empty() {
-        true => Ok(()),
-        false => {
-            let error = Failure::UnknownFields(unknown);
-            Err(CommandError::new(CommandErrorKind::UnknownField, error))
-        }
+    if unknown.is_empty() {
+        Ok(())
+    } else {
+        let error = Failure::UnknownFields(unknown);
+        Err(CommandError::new(CommandErrorKind::UnknownField, error))
     }
 }

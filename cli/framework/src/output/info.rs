@@ -57,10 +57,7 @@ impl Info {
     /// The words, or `(none)`.
     #[must_use]
     pub fn words(words: &[String]) -> Self {
-        match words.is_empty() {
-            true => Self::text("(none)"),
-            false => Self::Text(words.join(", ")),
-        }
+        if words.is_empty() { Self::text("(none)") } else { Self::Text(words.join(", ")) }
     }
 
     /// Any JSON value; keys are sorted.
@@ -90,9 +87,8 @@ impl Info {
             Self::Inherited(value) => Self::Inherited(roman_text(value)),
             Self::List(items) => Self::List(items.into_iter().map(Self::in_roman).collect()),
             Self::Map(entries) => {
-                let roman = |(key, value): (String, Self)| match key.ends_with("name") {
-                    true => (key, value),
-                    false => (key, value.in_roman()),
+                let roman = |(key, value): (String, Self)| {
+                    if key.ends_with("name") { (key, value) } else { (key, value.in_roman()) }
                 };
                 Self::Map(entries.into_iter().map(roman).collect())
             }

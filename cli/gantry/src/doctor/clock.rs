@@ -118,9 +118,10 @@ fn judge(reading: &Reading) -> Finding {
         Some(apart) => (apart, "behind"),
         None => (here.saturating_sub(there), "ahead of"),
     };
-    let text = match apart.saturating_sub(*took / 2).is_zero() {
-        true => format!("no measurable difference from {master}"),
-        false => format!("{:.3} s {word} {master}", apart.as_secs_f64()),
+    let text = if apart.saturating_sub(*took / 2).is_zero() {
+        format!("no measurable difference from {master}")
+    } else {
+        format!("{:.3} s {word} {master}", apart.as_secs_f64())
     };
     let advice = "correct the wrong clock, and synchronise both with chrony or systemd-timesyncd";
     match apart.saturating_sub(*took / 2) {

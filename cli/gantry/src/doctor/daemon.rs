@@ -99,10 +99,7 @@ fn judge_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> 
         return failed(CHECK, format!("the {role} certificate has expired"), renew);
     };
     let text = format!("valid for {} days; the {role} certificate expires first", left / DAY_S);
-    match left < EXPIRES_SOON_S {
-        true => warning(CHECK, text, renew),
-        false => ok(CHECK, text),
-    }
+    if left < EXPIRES_SOON_S { warning(CHECK, text, renew) } else { ok(CHECK, text) }
 }
 
 /// The daemon of the state directory, as far as it answers this user.

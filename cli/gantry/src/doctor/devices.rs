@@ -71,13 +71,14 @@ pub(super) fn vhost_net(subject: &Subject) -> Finding {
 pub(super) fn bridges(subject: &Subject) -> Finding {
     const CHECK: &str = "bridges";
     let found = bridges_in(&subject.file("/sys/class/net"));
-    match found.is_empty() {
-        false => ok(CHECK, found.join(", ")),
-        true => warning(
+    if found.is_empty() {
+        warning(
             CHECK,
             "this machine has none",
             "create one for bridged interfaces, for example with `ip link add br0 type bridge`",
-        ),
+        )
+    } else {
+        ok(CHECK, found.join(", "))
     }
 }
 
@@ -90,8 +91,9 @@ pub(super) fn cgroup(subject: &Subject) -> Finding {
         return warning(CHECK, "no unified hierarchy (version 2)", advice);
     }
     let has_systemd = subject.is_there("/run/systemd/system");
-    match has_systemd && subject.is_there("/usr/bin/systemd-run") {
-        true => ok(CHECK, "version 2, with systemd scopes"),
-        false => ok(CHECK, "version 2, without systemd: guests share the daemon's cgroup"),
+    if has_systemd && subject.is_there("/usr/bin/systemd-run") {
+        ok(CHECK, "version 2, with systemd scopes")
+    } else {
+        ok(CHECK, "version 2, without systemd: guests share the daemon's cgroup")
     }
 }

@@ -65,9 +65,10 @@ impl Limits {
             UNLIMITED => format!("unlimited, {}", self.of),
             limit => format!("{limit} {}", self.of),
         };
-        match soft >= wanted {
-            true => ok(check, shown),
-            false => warning(check, format!("{shown}, too low for {whom}"), advice),
+        if soft >= wanted {
+            ok(check, shown)
+        } else {
+            warning(check, format!("{shown}, too low for {whom}"), advice)
         }
     }
 }

@@ -143,9 +143,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let rule = "---------------------";
     ctx.say(&format!("{rule}\nInstance status count\n{rule}"))?;
     counts.iter().try_for_each(|(state, count)| ctx.say(&format!("{state}: {count}")))?;
-    match is_good {
-        true => Ok(()),
-        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    if is_good {
+        Ok(())
+    } else {
+        Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound))
     }
 }
 
@@ -255,9 +256,10 @@ impl Run<'_, '_> {
         if jobs.iter().any(|job| !job.status().is_final()) {
             return Ok(PENDING);
         }
-        let (stage, state) = match jobs.iter().all(|job| job.status() == JobStatus::Success) {
-            true => (Stage::Success, HEALTHY),
-            false => (Stage::Failure, FAILED),
+        let (stage, state) = if jobs.iter().all(|job| job.status() == JobStatus::Success) {
+            (Stage::Success, HEALTHY)
+        } else {
+            (Stage::Failure, FAILED)
         };
         self.ctx.say(&format!("Moving {name} from {PENDING:?} to {state:?}"))?;
         self.record(name, tags, &Repair { stage, at_s: self.now_s, ..repair }).await?;

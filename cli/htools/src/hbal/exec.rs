@@ -27,9 +27,10 @@ const SEARCHES_MAX: usize = 10;
 
 /// Refuses what cannot be carried out before anything is looked for.
 pub(super) fn check(args: &Args) -> Result<(), CommandError> {
-    match args.exec && !args.source.is_own() {
-        true => Err(error("hbal: Execution of commands possible only on LUXI")),
-        false => Ok(()),
+    if args.exec && !args.source.is_own() {
+        Err(error("hbal: Execution of commands possible only on LUXI"))
+    } else {
+        Ok(())
     }
 }
 
@@ -79,9 +80,10 @@ pub(super) async fn find_moves(
 ) -> Result<Solution, CommandError> {
     for _ in 0..SEARCHES_MAX {
         let solution = args.algorithm.solve(ctx, cluster, start, chosen, options, false).await?;
-        let refused = match solution.is_cut {
-            true => Vec::new(),
-            false => refused(ctx, cluster, &solution.steps).await?,
+        let refused = if solution.is_cut {
+            Vec::new()
+        } else {
+            refused(ctx, cluster, &solution.steps).await?
         };
         if refused.is_empty() {
             Lines::new(cluster, chosen).say_all(ctx, cluster, &solution.steps)?;

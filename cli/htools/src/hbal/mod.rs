@@ -271,12 +271,11 @@ fn check_group(
         say(ctx, &format!("The cluster contains {n_violating} policy-violating nodes."))?;
         say(
             ctx,
-            match options.ignore_soft_errors {
-                true => "Continuing, ignoring soft errors.",
-                false => {
-                    "Continuing, but the set of moves might be too restricted; consider using the \
+            if options.ignore_soft_errors {
+                "Continuing, ignoring soft errors."
+            } else {
+                "Continuing, but the set of moves might be too restricted; consider using the \
                  --ignore-soft-errors option."
-                }
             },
         )?;
     }
@@ -323,9 +322,10 @@ async fn balance(
     }
     say(ctx, "Trying to minimize the CV...")?;
     let start = Start { layout, score };
-    let solution = match args.exec {
-        true => exec::find_moves(ctx, args, &mut cluster, &start, chosen, options).await?,
-        false => args.algorithm.solve(ctx, &cluster, &start, chosen, options, true).await?,
+    let solution = if args.exec {
+        exec::find_moves(ctx, args, &mut cluster, &start, chosen, options).await?
+    } else {
+        args.algorithm.solve(ctx, &cluster, &start, chosen, options, true).await?
     };
     let sets = report(ctx, args, &cluster, &start, chosen, &solution)?;
     match () {

@@ -99,9 +99,10 @@ pub(super) fn report(
     }
     let sets = sets(args, cluster, solution);
     ctx.set_document(document(cluster, (start.score, end.score(), least), solution, &sets));
-    let title = match args.first_job_group {
-        true => "First set of jobs:",
-        false => "Commands to run to reach the above solution:",
+    let title = if args.first_job_group {
+        "First set of jobs:"
+    } else {
+        "Commands to run to reach the above solution:"
     };
     write_commands(ctx, args.print_commands.as_deref(), title, &script(&sets))?;
     if args.save.is_some() {

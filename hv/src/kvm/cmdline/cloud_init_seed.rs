@@ -68,9 +68,10 @@ fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
         json!({ "type": "physical", "name": name, "mac_address": nic.mac, "subnets": [subnet] })
     };
     let interfaces: Vec<_> = spec.nics.iter().enumerate().map(interface).collect();
-    match interfaces.is_empty() {
-        true => json!({ "config": "disabled" }),
-        false => json!({ "version": 1, "config": interfaces }),
+    if interfaces.is_empty() {
+        json!({ "config": "disabled" })
+    } else {
+        json!({ "version": 1, "config": interfaces })
     }
 }
 

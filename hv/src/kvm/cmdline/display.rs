@@ -85,9 +85,10 @@ pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<Stri
 /// Adds the display.
 pub(crate) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
-    command = match params.spice_bind.is_empty() {
-        true => with_vnc(command, params, plan.display),
-        false => with_spice(command, params, plan.display),
+    command = if params.spice_bind.is_empty() {
+        with_vnc(command, params, plan.display)
+    } else {
+        with_spice(command, params, plan.display)
     };
     // Even without a display: the boot loaders of published images expect a card.
     let card = params.vga.unwrap_or(GraphicsCard::Std).as_str();

@@ -37,9 +37,10 @@ fn is_secure(params: &KvmParams) -> bool {
 
 /// The code, and the variables of a new store. For secure boot they have Microsoft's keys.
 fn files(params: &KvmParams) -> [&'static str; 2] {
-    match is_secure(params) {
-        true => ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"],
-        false => ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"],
+    if is_secure(params) {
+        ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"]
+    } else {
+        ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"]
     }
 }
 

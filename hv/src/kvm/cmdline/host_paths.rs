@@ -109,9 +109,10 @@ fn check_display(params: &KvmParams) -> Result<(), HvError> {
 }
 
 pub(crate) fn display_password(params: &KvmParams) -> Result<Option<String>, HvError> {
-    let (field, file) = match params.spice_bind.is_empty() {
-        true => ("vnc_password_file", &params.vnc_password_file),
-        false => ("spice_password_file", &params.spice_password_file),
+    let (field, file) = if params.spice_bind.is_empty() {
+        ("vnc_password_file", &params.vnc_password_file)
+    } else {
+        ("spice_password_file", &params.spice_password_file)
     };
     crate::password::read(field, file)
 }

@@ -47,15 +47,19 @@ fn size(plan: &LaunchPlan<'_>) -> String {
     let has_more = plan.accelerator == Accelerator::Tcg
         && params.mem_path.is_empty()
         && params.numa_nodes.is_empty();
-    let text = |mebibytes: u64| match has_more {
-        true => format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8)),
-        false => format!("{mebibytes}M"),
+    let text = |mebibytes: u64| {
+        if has_more {
+            format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8))
+        } else {
+            format!("{mebibytes}M")
+        }
     };
     let base = base(spec);
     let most = u64::from(params.max_memory);
-    match most > base {
-        true => format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most)),
-        false => format!("size={}", text(base)),
+    if most > base {
+        format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most))
+    } else {
+        format!("size={}", text(base))
     }
 }
 

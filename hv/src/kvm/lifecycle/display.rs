@@ -42,9 +42,10 @@ pub(crate) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol)
 async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
     let spec = &guest.record().spec;
     let params = kvm_params(spec)?;
-    let ticket = match params.one_time_password && params.has_display() {
-        true => Some(ticket(guest, server(params).0).await?),
-        false => None,
+    let ticket = if params.one_time_password && params.has_display() {
+        Some(ticket(guest, server(params).0).await?)
+    } else {
+        None
     };
     Ok(OpenedDisplay {
         hvparams: spec.hvparams.clone(),

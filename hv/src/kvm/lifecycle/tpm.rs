@@ -69,9 +69,10 @@ impl KvmHypervisor {
         let device = (!is_file).then(|| disk.to_owned());
         self.on_disk(dir, move |dir| make_directory(&dir.tpm(), device.as_deref(), user)).await?;
         let shell = Command::new("/bin/sh").arg("-c");
-        let shell = match is_file {
-            true => shell.arg(WITH_LOOP).arg(dir.tpm()).arg(disk),
-            false => shell.arg(WITH_DIRECTORY).arg(dir.tpm()),
+        let shell = if is_file {
+            shell.arg(WITH_LOOP).arg(dir.tpm()).arg(disk)
+        } else {
+            shell.arg(WITH_DIRECTORY).arg(dir.tpm())
         };
         let command = shell
             .args(["setpriv", "--clear-groups", "--no-new-privs", SWTPM])

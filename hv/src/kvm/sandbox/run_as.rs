@@ -243,9 +243,10 @@ fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>)
     let jail = jail.map(Path::to_string_lossy);
     let wanted = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
     let option = |(property, old, value): (&str, &str, Option<&str>)| {
-        Some(match is_new {
-            true => ["-run-with".to_owned(), format!("{property}={}", escaped(value?))],
-            false => [old.to_owned(), value?.to_owned()],
+        Some(if is_new {
+            ["-run-with".to_owned(), format!("{property}={}", escaped(value?))]
+        } else {
+            [old.to_owned(), value?.to_owned()]
         })
     };
     wanted.into_iter().filter_map(option).flatten().collect()

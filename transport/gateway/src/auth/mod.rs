@@ -376,9 +376,10 @@ impl Access {
 
     /// Counts a change, or a job that only reads.
     pub(crate) fn count_change(&self, caller: &Caller) -> Outcome<()> {
-        match self.changes[usize::from(!caller.rights.has(Level::Write))].take(&caller.name) {
-            true => Ok(()),
-            false => Err(Refusal::too_many("too many changes in a short time; slow down")),
+        if self.changes[usize::from(!caller.rights.has(Level::Write))].take(&caller.name) {
+            Ok(())
+        } else {
+            Err(Refusal::too_many("too many changes in a short time; slow down"))
         }
     }
 

@@ -273,9 +273,10 @@ impl Oidc {
             tokens.names = names;
             tokens.confirmed_until = Instant::now() + CONFIRMED_FOR;
         }
-        match tokens.names.first() == Some(&grant.user) {
-            true => Ok(tokens.names.clone()),
-            false => Err(invalid("it has expired or was revoked")),
+        if tokens.names.first() == Some(&grant.user) {
+            Ok(tokens.names.clone())
+        } else {
+            Err(invalid("it has expired or was revoked"))
         }
     }
 }

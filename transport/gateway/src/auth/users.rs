@@ -239,9 +239,10 @@ pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
         };
         let rights = if options.is_empty() { "list" } else { options };
         let is_same = |it: &[&str; 3]| it[0] == name && is_oidc(it[1]) == is_oidc(password);
-        let problem = match lines[place + 1..].iter().any(is_same) {
-            true => Some("a later line has the same name".to_owned()),
-            false => Users::default().add(words).err(),
+        let problem = if lines[place + 1..].iter().any(is_same) {
+            Some("a later line has the same name".to_owned())
+        } else {
+            Users::default().add(words).err()
         };
         ListedUser { name: name.to_owned(), login, rights: rights.to_owned(), problem }
     };

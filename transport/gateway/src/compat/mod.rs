@@ -91,9 +91,10 @@ async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
     let fields = "name pnode snodes disk.logical_ids";
     let mut all = Vec::new();
     for it in rows(client, Resource::Instance, fields, tables::filter(&filter)?).await? {
-        let (role, peer) = match it["pnode"] == node {
-            true => ("primary", &it["snodes"][0]),
-            false => ("secondary", &it["pnode"]),
+        let (role, peer) = if it["pnode"] == node {
+            ("primary", &it["snodes"][0])
+        } else {
+            ("secondary", &it["pnode"])
         };
         for (index, id) in tables::items(&it["disk.logical_ids"]).iter().enumerate() {
             let minor = text(&id[5]).parse::<u32>().ok();

@@ -45,9 +45,8 @@ fn files(
         all.iter().map(|it| [word(&it[first]), word(&it[second])].join(between)).collect()
     };
     let names = |all: &[Value]| all.iter().map(|it| word(&it["name"])).collect();
-    let range = |(first, last): &(u32, u32)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
+    let range = |(first, last): &(u32, u32)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
     let family = if cluster["primary_ip_version"] == 6 { "10" } else { "2" };
     let all: [(&str, Vec<String>); 21] = [
@@ -101,9 +100,10 @@ async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
             let path = directory.join(format!("ssconf_{name}"));
             let lines = lines.iter().filter(|line| !line.is_empty());
             let content: String = lines.map(|line| format!("{line}\n")).collect();
-            match std::fs::read(&path).is_ok_and(|old| old == content.as_bytes()) {
-                true => Ok(()),
-                false => files::replace(&path, content.as_bytes(), 0o444),
+            if std::fs::read(&path).is_ok_and(|old| old == content.as_bytes()) {
+                Ok(())
+            } else {
+                files::replace(&path, content.as_bytes(), 0o444)
             }
         })
     };

@@ -114,9 +114,10 @@ fn row<F: Future<Output = Outcome> + Send + 'static>(
 fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
     let action = Action::Job(JobForm { op_id, ..JobForm::default() });
     let route = Route::new(request, Need::Cluster(Level::Write), summary, action);
-    match route.is_version_3() {
-        true => route.with(&[REASON, v3::PLAN]).answers(Shape::Submitted),
-        false => route.with(&[REASON]),
+    if route.is_version_3() {
+        route.with(&[REASON, v3::PLAN]).answers(Shape::Submitted)
+    } else {
+        route.with(&[REASON])
     }
 }
 

@@ -80,9 +80,10 @@ pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
 
 /// Row R54.
 pub(crate) async fn systems(call: Call) -> Outcome {
-    Ok(python(&match call.flag("bulk") {
-        true => definitions(&call).await?,
-        false => system_names(&call).await?.into(),
+    Ok(python(&if call.flag("bulk") {
+        definitions(&call).await?
+    } else {
+        system_names(&call).await?.into()
     }))
 }
 

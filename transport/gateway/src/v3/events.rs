@@ -232,9 +232,10 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
         subjects.extend(found.into_iter().map(|it| (it.name.clone(), it)));
     }
     // The instances were read after the events, and may have changed hands in between.
-    let later = match subjects.is_empty() {
-        true => News::default(),
-        false => client.news(Some(cursor.clone())).await?,
+    let later = if subjects.is_empty() {
+        News::default()
+    } else {
+        client.news(Some(cursor.clone())).await?
     };
     if later.is_cut {
         subjects.clear();

@@ -38,8 +38,9 @@ pub(crate) fn unless_known(
     answer: impl FnOnce() -> Answer,
 ) -> Answer {
     let known = headers.get(IF_NONE_MATCH).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    match known.split(',').any(|it| it.trim().trim_start_matches("W/") == tag) {
-        true => answer::empty(StatusCode::NOT_MODIFIED).with(ETAG, tag),
-        false => answer().with(ETAG, tag),
+    if known.split(',').any(|it| it.trim().trim_start_matches("W/") == tag) {
+        answer::empty(StatusCode::NOT_MODIFIED).with(ETAG, tag)
+    } else {
+        answer().with(ETAG, tag)
     }
 }

@@ -75,9 +75,10 @@ impl Seats {
     pub(super) fn take(self: &Arc<Self>, uid: u32, is_owner: bool) -> Option<Seat> {
         let mut taken = self.lock();
         let of_user = taken.by_user.get(&uid).map_or(0, |user| user.n_connections);
-        let has_room = match is_owner {
-            true => taken.by_owners < LOCAL_CLIENTS_MAX,
-            false => taken.by_others < LOCAL_CLIENTS_MAX && of_user < LOCAL_CLIENTS_PER_USER_MAX,
+        let has_room = if is_owner {
+            taken.by_owners < LOCAL_CLIENTS_MAX
+        } else {
+            taken.by_others < LOCAL_CLIENTS_MAX && of_user < LOCAL_CLIENTS_PER_USER_MAX
         };
         if !has_room {
             return None;

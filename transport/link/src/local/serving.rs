@@ -279,9 +279,10 @@ impl Session {
             append_reply_bounded(id, Err(refusal), REPLY_QUEUE_BYTES_MAX, &mut state.replies);
         }
         drop(state);
-        match is_taken {
-            true => self.shared.inbound.ask(&self.peer, envelope, Answer::new(ask)),
-            false => self.wake.notify_one(),
+        if is_taken {
+            self.shared.inbound.ask(&self.peer, envelope, Answer::new(ask))
+        } else {
+            self.wake.notify_one()
         }
     }
 

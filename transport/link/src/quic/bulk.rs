@@ -63,9 +63,10 @@ impl Transfer {
     }
 
     fn close(&self) {
-        let code = match self.read_all.load(Ordering::Relaxed) {
-            true => CloseCode::BulkDone,
-            false => CloseCode::BulkGivenUp,
+        let code = if self.read_all.load(Ordering::Relaxed) {
+            CloseCode::BulkDone
+        } else {
+            CloseCode::BulkGivenUp
         };
         self.line.connection.close(code.number(), b"the transfer has ended");
     }

@@ -264,9 +264,10 @@ pub(super) async fn accept(hub: Arc<Hub>, incoming: quinn::Incoming) -> bool {
             return false;
         }
     };
-    let greeted = match hub.is_revoked(&connection) {
-        true => Err(Refusal(CloseCode::Revoked, REVOKED.to_owned())),
-        false => greet(&hub, &connection, tls).await,
+    let greeted = if hub.is_revoked(&connection) {
+        Err(Refusal(CloseCode::Revoked, REVOKED.to_owned()))
+    } else {
+        greet(&hub, &connection, tls).await
     };
     let Err(refused) = greeted else { return connection.peer_identity().is_some() };
     tracing::warn!(%addr, reason = refused.1, "peer refused");

@@ -388,9 +388,10 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
 }
 
 fn closed(why: &str) -> String {
-    match why.is_empty() {
-        true => "it closed the connection".to_owned(),
-        false => format!("it closed the connection: {why}"),
+    if why.is_empty() {
+        "it closed the connection".to_owned()
+    } else {
+        format!("it closed the connection: {why}")
     }
 }
 

@@ -502,9 +502,10 @@ async fn say_goodbye(hub: Arc<Hub>, grace: Duration) {
     let left = until.saturating_duration_since(Instant::now()).min(CLOSE_LINGER);
     // Who does not hear it has the goodbye frame, and learns by silence that it came true.
     let gone = async {
-        match endpoint.open_connections() > sessions.len() {
-            true => endpoint.wait_idle().await,
-            false => closes_have_left(&sessions).await,
+        if endpoint.open_connections() > sessions.len() {
+            endpoint.wait_idle().await
+        } else {
+            closes_have_left(&sessions).await
         }
     };
     drop(timeout(left, gone).await);

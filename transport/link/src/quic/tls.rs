@@ -179,9 +179,10 @@ fn roots_of(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
             .add(authority.clone())
             .map_err(|error| TlsError::Authorities { reason: error.to_string() })?;
     }
-    match roots.is_empty() {
-        false => Ok(Arc::new(roots)),
-        true => Err(TlsError::Authorities { reason: "there is none".to_owned() }),
+    if roots.is_empty() {
+        Err(TlsError::Authorities { reason: "there is none".to_owned() })
+    } else {
+        Ok(Arc::new(roots))
     }
 }
 

@@ -173,9 +173,10 @@ impl World {
         }
         let again = self.config().latency_max.max(Duration::from_millis(10));
         // The dead and the unreachable look alike: nothing comes from them.
-        match !lives(there) || self.is_cut(Between::new(here.node, there.node)) {
-            true => Line::Still { again },
-            false => Line::Clear { latency: self.latency() },
+        if !lives(there) || self.is_cut(Between::new(here.node, there.node)) {
+            Line::Still { again }
+        } else {
+            Line::Clear { latency: self.latency() }
         }
     }
 }
@@ -212,9 +213,12 @@ pub(super) async fn open(
         let end = world.ends.get(&to)?;
         // One is the end's own.
         let is_full = Arc::strong_count(&end.bulk_seat) > BULK_OPEN_MAX;
-        let admitted = end.acceptors.admit(&from, &open).and_then(|acceptor| match is_full {
-            true => Err(BulkRefusal::Busy { open: BULK_OPEN_MAX }),
-            false => Ok((acceptor, end.bulk_seat.clone())),
+        let admitted = end.acceptors.admit(&from, &open).and_then(|acceptor| {
+            if is_full {
+                Err(BulkRefusal::Busy { open: BULK_OPEN_MAX })
+            } else {
+                Ok((acceptor, end.bulk_seat.clone()))
+            }
         });
         Some((admitted, from, end.bulk_limiter.clone()))
     });

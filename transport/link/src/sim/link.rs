@@ -83,9 +83,10 @@ impl SimLink {
             let deadline = deadline_of(&envelope, now);
             let end = world.ends.get_mut(&from).expect("checked to be alive");
             end.enqueue(to, Queued { ask, lane, envelope, deadline }, now)?;
-            match is_up {
-                true => world.flush(from, to, now),
-                false => world.ensure_dialing(from, to, now),
+            if is_up {
+                world.flush(from, to, now)
+            } else {
+                world.ensure_dialing(from, to, now)
             }
             Ok(begun)
         };

@@ -384,9 +384,10 @@ struct Variant<'a, 'de> {
 
 impl<'a, 'de> Variant<'a, 'de> {
     fn content(self) -> Result<&'a mut Reader<'de>, ReadError> {
-        match self.has_content {
-            true => Ok(self.reader),
-            false => Err(ReadError("a variant lacks its content".into())),
+        if self.has_content {
+            Ok(self.reader)
+        } else {
+            Err(ReadError("a variant lacks its content".into()))
         }
     }
 }
@@ -405,10 +406,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     type Error = ReadError;
 
     fn unit_variant(self) -> Result<(), ReadError> {
-        match self.has_content {
-            true => de::Deserialize::deserialize(self.reader),
-            false => Ok(()),
-        }
+        if self.has_content { de::Deserialize::deserialize(self.reader) } else { Ok(()) }
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, ReadError> {

@@ -454,9 +454,10 @@ impl Model for Walk {
         }
         actions.extend((0..world.late.len()).map(Action::Late));
         if !world.taken_over && (0..N_JOBS).any(|job| !world.has_ended(job)) {
-            match self.one_is_late {
-                true => actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job)))),
-                false => actions.push(Action::TakeOver(None)),
+            if self.one_is_late {
+                actions.extend((0..N_JOBS).map(|job| Action::TakeOver(Some(job))))
+            } else {
+                actions.push(Action::TakeOver(None))
             }
         }
     }
@@ -514,11 +515,12 @@ impl Model for Walk {
                 })
             }),
         ];
-        properties.extend(match self.one_is_late {
-            true => late::properties(),
-            false => vec![Property::sometimes("one is canceled", |_, world: &World| {
+        properties.extend(if self.one_is_late {
+            late::properties()
+        } else {
+            vec![Property::sometimes("one is canceled", |_, world: &World| {
                 world.log.jobs.values().any(|job| job.status() == JobStatus::Canceled)
-            })],
+            })]
         });
         properties
     }

@@ -308,9 +308,10 @@ async fn scripted(
     let imports = matches!(call.direction, DumpDirection::Import { .. });
     let (ours, theirs) = if imports { (writer, reader) } else { (reader, writer) };
     let moving = async {
-        match imports {
-            true => import(env, call, DumpWriter::new(ours, DumpTarget::Pipe)).await,
-            false => export(env, call, ours, u64::MAX).await,
+        if imports {
+            import(env, call, DumpWriter::new(ours, DumpTarget::Pipe)).await
+        } else {
+            export(env, call, ours, u64::MAX).await
         }
     };
     let pipe = os_script::Pipe { end: theirs, disk: call.disk.uuid };

@@ -87,9 +87,10 @@ async fn start(
         return refuse(FaultCode::WrongState, text);
     }
     if is_switching || (is_growing && !is_paused) {
-        let why = match is_switching {
-            true => "is being replaced by a copy, and only the master knows which one counts",
-            false => "has not finished growing, and the master may still wipe its new space",
+        let why = if is_switching {
+            "is being replaced by a copy, and only the master knows which one counts"
+        } else {
+            "has not finished growing, and the master may still wipe its new space"
         };
         let text = format!(
             "a disk of instance {} {why}; start the instance with `gnt-instance startup`",
@@ -205,9 +206,10 @@ pub(crate) fn ends_of_open(acts: &[LocalAct], guests: &[GuestReport]) -> Vec<(u6
         let runs = guests.iter().any(runs);
         let is_done = runs == (act.kind == LocalActKind::Start);
         let why = if runs { "the guest still runs" } else { "the guest does not run" };
-        let end = match is_done {
-            true => LocalActEnd::Done,
-            false => LocalActEnd::Failed(format!("the daemon ended meanwhile, and {why}")),
+        let end = if is_done {
+            LocalActEnd::Done
+        } else {
+            LocalActEnd::Failed(format!("the daemon ended meanwhile, and {why}"))
         };
         (act.number, end)
     })

@@ -74,12 +74,11 @@ impl CallHandler for InstanceAccept {
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
             let accepted = moves.accept(spec, &disks).await;
             // If this fails, the rollback removes the guest.
-            let disks = match self.with_disks && accepted.is_ok() {
-                true => {
-                    let exported = export(&*hypervisor, spec, disks).await;
-                    Some(exported.map_err(|error| guest_fault(&error, &attempted))?)
-                }
-                false => None,
+            let disks = if self.with_disks && accepted.is_ok() {
+                let exported = export(&*hypervisor, spec, disks).await;
+                Some(exported.map_err(|error| guest_fault(&error, &attempted))?)
+            } else {
+                None
             };
             env.resources_changed.notify_one();
             match accepted {

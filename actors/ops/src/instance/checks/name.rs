@@ -19,9 +19,10 @@ pub(crate) struct NameCheck<'a> {
 
 impl NameCheck<'_> {
     pub(crate) fn arguments(&self) -> Result<(), Fault> {
-        match self.ip_check && !self.name_check {
-            true => Err(wrong_input("ip_check: the address check needs the name check")),
-            false => Ok(()),
+        if self.ip_check && !self.name_check {
+            Err(wrong_input("ip_check: the address check needs the name check"))
+        } else {
+            Ok(())
         }
     }
 

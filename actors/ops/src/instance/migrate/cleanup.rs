@@ -90,10 +90,7 @@ pub(super) fn check(
 ) -> Result<CleanUp, Fault> {
     let source = guest::primary(state, instance)?;
     let here = guest::running(facts, instance, source)?;
-    let there = match target.offline {
-        true => None,
-        false => guest::running(facts, instance, target)?,
-    };
+    let there = if target.offline { None } else { guest::running(facts, instance, target)? };
     let executes = |report: &&GuestReport| report.state == GuestState::Running;
     let newer = there.filter(|report| report.epoch > instance.run_epoch);
     // One that is paused has run there, for example until its disk was full.

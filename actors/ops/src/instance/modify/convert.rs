@@ -155,9 +155,10 @@ pub(super) fn change(
 ) -> Result<(), Fault> {
     let Some(mut new) = outline(op, state)? else { return Ok(()) };
     plan.switches = is_live(plan, new.disk_template);
-    match plan.switches {
-        true => guest::not_elsewhere(state, facts, &plan.old, None)?,
-        false => guest::check_stopped(state, facts, &plan.old, "change its disk template")?,
+    if plan.switches {
+        guest::not_elsewhere(state, facts, &plan.old, None)?
+    } else {
+        guest::check_stopped(state, facts, &plan.old, "change its disk template")?
     }
     check_finished(&plan.old)?;
     if let Some(secondary) = guest::online_secondary(state, &plan.old) {

@@ -41,10 +41,8 @@ impl Again {
         let others = state.pool_without(&BTreeSet::from([node.uuid])).now;
         let wanted = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
         let is_needed = u32::try_from(others).is_ok_and(|others| others < wanted);
-        let role = match master_capable && is_needed {
-            true => NodeRole::Candidate,
-            false => NodeRole::Regular,
-        };
+        let role =
+            if master_capable && is_needed { NodeRole::Candidate } else { NodeRole::Regular };
         let address = Some(op.address.clone());
         // It has answered, so it has power.
         let powered = (!node.powered).then_some(true);

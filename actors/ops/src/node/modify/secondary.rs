@@ -33,9 +33,10 @@ pub(super) fn check(
         ),
         (true, false) | (false, true) => return conflict(secondary, state, node).map(|()| None),
     };
-    match forced {
-        true => Ok(Some(format!(" - WARNING: {warning}"))),
-        false => Err(Fault::new(FaultCode::WrongInput, refusal)),
+    if forced {
+        Ok(Some(format!(" - WARNING: {warning}")))
+    } else {
+        Err(Fault::new(FaultCode::WrongInput, refusal))
     }
 }
 

@@ -212,14 +212,15 @@ impl Choice<'_> {
             Wanted::Away(leaving) => !leaving.ignore_ratios,
             Wanted::Other(_) => false,
         };
-        match applies {
-            true => Defaults { cluster: self.cluster, group }.policy(),
-            false => InstancePolicy {
+        if applies {
+            Defaults { cluster: self.cluster, group }.policy()
+        } else {
+            InstancePolicy {
                 vcpu_ratio: NO_LIMIT,
                 spindle_ratio: NO_LIMIT,
                 std: self.cluster.policy.std,
                 ..InstancePolicy::without_bounds(DiskTemplate::ALL.to_vec())
-            },
+            }
         }
     }
 

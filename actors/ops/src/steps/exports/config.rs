@@ -444,9 +444,8 @@ fn fill_disks(
     }
     let mut dumps = Vec::new();
     for (index, disk) in op.disks.iter().enumerate() {
-        let fits = |old: &Exported| match disk.is_firmware() {
-            true => old.disk.name == disk.name,
-            false => !old.disk.is_firmware(),
+        let fits = |old: &Exported| {
+            if disk.is_firmware() { old.disk.name == disk.name } else { !old.disk.is_firmware() }
         };
         let old = exported.iter().position(fits).map(|at| exported.remove(at));
         let is_raw = op.os_type.is_none() || disk.is_firmware();

@@ -138,11 +138,10 @@ pub(crate) async fn abort(ctx: &mut Context<'_>, force: bool) -> Result<(), Comm
     bring_back(ctx, &online).await.map_err(|error| error.hint(hint))?;
     let jobs = all.iter_mut().map(|node| node.mark(|marks| marks.is_out = false)).collect();
     run_quietly(ctx, jobs).await?;
-    match all.is_empty() {
-        true => ctx.say("No maintenance is in progress."),
-        false => {
-            ctx.say(&format!("The maintenance was aborted; it is not complete on {}.", names(&all)))
-        }
+    if all.is_empty() {
+        ctx.say("No maintenance is in progress.")
+    } else {
+        ctx.say(&format!("The maintenance was aborted; it is not complete on {}.", names(&all)))
     }
 }
 

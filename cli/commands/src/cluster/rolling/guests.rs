@@ -70,22 +70,21 @@ impl Guest {
     /// The tag comes first, so that the instance is not forgotten.
     fn way_out(&self, node: &Member) -> Vec<OpRequest> {
         let instance_name = self.name.clone();
-        let (prefix, mut op) = match self.can_migrate() {
-            true => (MOVED, OpRequest::from(InstanceMigrate::new(instance_name))),
-            false => {
-                let timeout = SHUTDOWN_TIMEOUT;
-                let no_remember = false;
-                let force = false;
-                let ignore_offline_nodes = false;
-                let op = InstanceShutdown {
-                    instance_name,
-                    timeout,
-                    no_remember,
-                    force,
-                    ignore_offline_nodes,
-                };
-                (STOPPED, op.into())
-            }
+        let (prefix, mut op) = if self.can_migrate() {
+            (MOVED, OpRequest::from(InstanceMigrate::new(instance_name)))
+        } else {
+            let timeout = SHUTDOWN_TIMEOUT;
+            let no_remember = false;
+            let force = false;
+            let ignore_offline_nodes = false;
+            let op = InstanceShutdown {
+                instance_name,
+                timeout,
+                no_remember,
+                force,
+                ignore_offline_nodes,
+            };
+            (STOPPED, op.into())
         };
         // The job of an interrupted attempt may move it first, and this one would move it back.
         op.common.expected =

@@ -66,9 +66,10 @@ impl Step {
             RunState::Interrupted if self.reboots => true,
             RunState::Interrupted => return failed("the command was interrupted"),
         };
-        match has_gone_down && !progress.has_rebooted {
-            true => Standing::Waiting("it has not rebooted"),
-            false => Standing::Done,
+        if has_gone_down && !progress.has_rebooted {
+            Standing::Waiting("it has not rebooted")
+        } else {
+            Standing::Done
         }
     }
 }

@@ -75,10 +75,8 @@ impl World {
             if same && before.sides[dialer] != Side::Down {
                 return;
             }
-            let certainty = match before.boots[dialer] == from_boot {
-                true => Certainty::Silent,
-                false => Certainty::Gone,
-            };
+            let certainty =
+                if before.boots[dialer] == from_boot { Certainty::Silent } else { Certainty::Gone };
             let id = before.id;
             let reason = "a newer connection replaced it";
             self.take_down(between, id, acceptor, certainty, reason, now);
