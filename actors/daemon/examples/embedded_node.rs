@@ -1,12 +1,12 @@
-//! A whole node inside another program: makes a cluster of one, creates an instance on it, stops.
+//! Embeds a node in another program: creates a one-node cluster and an instance, then stops.
 //!
 //! ```text
 //! cargo run -p gantry-daemon --example embedded_node
 //! ```
 //!
-//! The guest runs under the fake hypervisor, so nothing is needed of the machine. What an embedder
-//! uses is all here: [`init`] makes the state directory, [`RunningNode`] is the daemon, and a
-//! [`Client`] asks it over the same link as any command would.
+//! The guest runs under the fake hypervisor, so the example works on any machine. It shows all that
+//! an embedder needs: [`init`] creates the state directory, [`RunningNode`] is the daemon, and a
+//! [`Client`] talks to it over the same link that the command line uses.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -22,7 +22,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceCreate, NewJob, OpRequest};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 
-/// How long the goodbye of the client may take.
+/// How long the client may take to close its connection.
 const GRACE: Duration = Duration::from_secs(1);
 
 #[cfg_attr(test, expect(dead_code, reason = "a test calls run"))]
@@ -34,13 +34,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Everything; returns the name and the status of the instance.
+/// Runs the example in `dir` and returns the name and status of the instance.
 pub(crate) async fn run(place: &Path) -> Result<String, Box<dyn Error>> {
-    // Once in the life of a cluster.
+    // Needed only once, when the cluster is created.
     let state_dir = StateDir::new(place.join("state"));
     init(&state_dir, options(place)?).await?;
 
-    // At each start of the program. The node runs on threads of its own.
+    // Needed at every start of the program. The node runs on its own threads.
     let node = RunningNode::start(NodeOptions {
         // A free port; a real node listens at its own address.
         listen: Some("127.0.0.1:0".parse()?),
@@ -51,7 +51,7 @@ pub(crate) async fn run(place: &Path) -> Result<String, Box<dyn Error>> {
 
     let seen = talk(&state_dir).await?;
 
-    // Until the future ends, or the node leaves its cluster. Guests of a real hypervisor go on.
+    // Runs until the future completes or the node leaves its cluster. Real guests keep running.
     let ending = node.run(std::future::ready(())).await?;
     assert_eq!(ending, Ending::Stopped);
     Ok(seen)
@@ -77,7 +77,7 @@ fn options(place: &Path) -> Result<InitOptions, Box<dyn Error>> {
     })
 }
 
-/// What any client does: submits a job, follows it, asks.
+/// Acts as an ordinary client: submits a job, watches it and queries the instance.
 async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
     let config = ClientConfig::discover(state_dir.path(), None).await?;
     let client = Client::connect(config).await?;
@@ -86,7 +86,7 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
         os_type: Some("noop".to_owned()),
         ..InstanceCreate::new(InstanceName::new("web1.example")?, DiskTemplate::Diskless)
     };
-    // The number of a job is given when the job is on disk: from here on it cannot be lost.
+    // The job ID is returned once the job is on disk, so the job cannot be lost any more.
     let job = client.submit(vec![NewJob { ops: vec![OpRequest::from(create)] }]).await?;
     let job = job.into_iter().next().ok_or("no answer for the job")??;
     let mut watch = client.watch(job);

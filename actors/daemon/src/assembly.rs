@@ -1,9 +1,9 @@
-//! A node, wired: its log, its actors, its way to the others, and the reign where it leads.
+//! Assembles a node from its Raft log, actors and link, and runs the master while the node leads.
 //!
-//! The one place where these are put together. A daemon gives it real parts, a simulation simulated
-//! ones; what happens between them is the same. Order of the start: log, actors of the node (guests
-//! are re-adopted before anything is answered), link, leadership. Order of the end: the reverse.
-//! Deliberately absent: files, certificates and sockets, which are parts.
+//! The daemon passes in real parts and the simulation passes in simulated ones; the wiring is the
+//! same for both. The start order is: log, node actors (which re-adopt running guests before they
+//! answer requests), link, leadership. Shutdown runs in the reverse order. Files, certificates and
+//! sockets are the caller's responsibility.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,51 +29,51 @@ use crate::raft_transport;
 use crate::raft_transport::RaftCarrier;
 use crate::router::ClusterRouter;
 
-/// How long actors may take to stop. A node call that is under way is resumed after the restart, so
-/// little is gained by waiting longer, and a service manager kills after 90 s.
+/// How long actors may take to stop. Waiting longer gains little: a running node call is resumed
+/// after the restart, and the service manager kills the daemon after 90 s.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// How long a starting node waits to know who leads before it says that it is up: an election and a
-/// takeover are over in a second.
+/// How long a starting node waits to learn the leader before it declares itself up. An election and
+/// a takeover take about a second.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// How long a starting node waits until the leader has its report before it says that it is up. The
-/// report is one message; lower shows guests as lost in lists right after a restart under load,
-/// higher delays a node whose leader is away.
+/// How long a starting node waits for the leader to accept its report before it declares itself up.
+/// With a lower value, lists show guests as lost right after a restart under load; a higher one
+/// delays a node whose leader is unreachable.
 const REPORT: Duration = Duration::from_secs(3);
 
-/// Pause before a leader that could not begin its reign tries again.
+/// Delay before a leader retries after it failed to start its master term.
 const REIGN_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a node is put together from.
+/// The parts that a node is assembled from.
 pub struct NodeParts {
     /// Threads, time and randomness.
     pub platform: Platform,
     pub node: NodeUuid,
-    /// Which run of it.
+    /// Identifies this run of the daemon.
     pub boot: BootId,
-    /// The master as this node last knew it. A node that does not hold the log is told of others
-    /// through its [`gantry_node::Membership`], which is to send them here.
+    /// The last known master. A node that is not a Raft member learns of a new master through its
+    /// [`gantry_node::Membership`], which must publish it here.
     pub master: watch::Sender<NodeUuid>,
-    /// What a holder of the log has besides.
+    /// The additional parts of a Raft member.
     pub candidate: Option<CandidateParts>,
-    /// What it does for the cluster.
+    /// Configuration of the node agent.
     pub node_config: NodeConfig,
-    /// Set when the cluster has been destroyed; a node that was told to leave sets it itself,
-    /// through its [`gantry_node::Membership`].
+    /// Set when the cluster has been destroyed. A node that is told to leave sets it through its
+    /// [`gantry_node::Membership`].
     pub leave: watch::Sender<bool>,
-    /// Whom not to obey, as this node was told.
+    /// The revocation list last received from the master.
     pub distrust: watch::Receiver<Distrust>,
 }
 
-/// What a holder of the log is put together from.
+/// The parts that only a Raft member has.
 pub struct CandidateParts {
     pub log: LogParts,
-    /// The cluster's authority, used while it leads.
+    /// The cluster's CA, used while this node is the master.
     pub signer: Arc<dyn CertificateSigner>,
 }
 
-/// A node that is put together.
+/// An assembled node.
 pub struct Assembly {
     system: System,
     router: Arc<ClusterRouter>,
@@ -82,21 +82,21 @@ pub struct Assembly {
     lock_waits: Arc<LockWaits>,
     node_side: NodeSide,
     leave: watch::Sender<bool>,
-    /// Who leads, as this node was told.
+    /// The master according to the last `FollowMaster` message.
     told: watch::Receiver<NodeUuid>,
     stop_leading: watch::Sender<bool>,
-    /// Set when it is known who leads.
+    /// Set when the leader is known.
     settled: watch::Sender<bool>,
-    /// Set when leadership is not followed any more.
+    /// Set when the task that follows the Raft leadership has exited.
     ended: watch::Receiver<bool>,
 }
 
 impl Assembly {
-    /// Opens the log and starts the actors. Nothing reaches the node and it leads nobody before
-    /// [`Assembly::connect`].
+    /// Opens the log and starts the actors. The node is unreachable and does not act as the master
+    /// until [`Assembly::connect`] is called.
     ///
     /// # Errors
-    /// When a part cannot start.
+    /// [`DaemonError::Part`] if the journal or the log cannot be opened, or an actor cannot start.
     pub async fn start(parts: NodeParts) -> Result<Self, DaemonError> {
         let NodeParts { platform, node, boot, master, candidate, node_config, leave, distrust } =
             parts;
@@ -122,7 +122,7 @@ impl Assembly {
         let node_side = match start_actors(&system, store.as_ref(), (node_config, journal)).await {
             Ok(node_side) => node_side,
             Err(error) => {
-                // Actors and tasks have the log, too, which the next attempt has to open again.
+                // Actors and tasks keep the log open, and the next attempt must reopen it.
                 system.shutdown(STOP_GRACE).await;
                 if let Some(store) = store {
                     store.abort();
@@ -132,7 +132,7 @@ impl Assembly {
         };
         let settled = watch::Sender::new(store.is_none());
         let (stop_leading, _) = watch::channel(false);
-        // Nothing is followed yet.
+        // No task follows the leadership yet.
         let (_, ended) = watch::channel(true);
         let lock_waits = Arc::default();
         Ok(Self {
@@ -150,7 +150,7 @@ impl Assembly {
         })
     }
 
-    /// Attaches the link; a holder of the log begins to follow its leadership, on the platform.
+    /// Attaches the link. A Raft member also starts the task that follows the leadership.
     pub fn connect(&mut self, link: Arc<dyn Link>) {
         self.router.look_through(&link);
         self.system.attach(link.clone());
@@ -187,26 +187,25 @@ impl Assembly {
         });
     }
 
-    /// Waits, for some seconds at most, until it is known who leads; says whether it is. Whoever
-    /// asks this node then gets an answer at once.
+    /// Waits a few seconds until the leader is known, so that requests to this node do not have to
+    /// wait. Returns `false` on timeout.
     pub async fn settle(&self) -> bool {
         let mut settled = self.settled.subscribe();
         tokio::time::timeout(SETTLE, becomes_true(&mut settled)).await.is_ok()
     }
 
-    /// Waits, for some seconds at most, until the leader knows what runs on this node; says whether
-    /// it does. Whoever lists instances then sees those of this node as they are.
+    /// Waits a few seconds until the leader has accepted this node's report, so that lists show the
+    /// actual state of its instances. Returns `false` on timeout.
     pub async fn report(&self) -> bool {
         self.node_side.report(REPORT).await
     }
 
-    /// Its actors.
     #[must_use]
     pub fn system(&self) -> &System {
         &self.system
     }
 
-    /// Its log, on a holder.
+    /// The Raft store; `None` unless this node is a Raft member.
     #[must_use]
     pub fn store(&self) -> Option<&Store> {
         self.store.as_ref()
@@ -218,10 +217,10 @@ impl Assembly {
         &self.lock_waits
     }
 
-    /// Ends it in order; guests stay.
+    /// Shuts the node down cleanly. Guests keep running.
     ///
     /// # Errors
-    /// When the log cannot be closed.
+    /// [`DaemonError::Part`] if the log cannot be closed.
     pub async fn stop(mut self) -> Result<(), DaemonError> {
         self.stop_leading.send_replace(true);
         let ended = becomes_true(&mut self.ended);
@@ -254,14 +253,15 @@ async fn start_actors(
     started.map_err(DaemonError::part("start the actors of the node"))
 }
 
-/// A node that does not hold the log believes who says that it leads.
+/// Routes to whichever master was last announced, on a node that is not a Raft member.
 async fn follow_told(router: Arc<ClusterRouter>, mut master: watch::Receiver<NodeUuid>) {
     while master.changed().await.is_ok() {
         router.set_master(Some(*master.borrow_and_update()));
     }
 }
 
-/// A holder of the log knows where all nodes are: any of them may vote, and it may come to lead.
+/// Keeps the link informed of all node addresses. A Raft member needs them because any node may
+/// become a voter, and because it may become the master itself.
 async fn know_nodes(link: Arc<dyn Link>, store: Store) {
     let mut revision = store.revision_watch();
     let mut known = store.snapshot().nodes.clone();
@@ -291,12 +291,12 @@ async fn know_nodes(link: Arc<dyn Link>, store: Store) {
     }
 }
 
-/// Ends when the flag is set, or nobody is left who could set it.
+/// Waits until the flag is set or all senders are dropped.
 pub(crate) async fn becomes_true(flag: &mut watch::Receiver<bool>) {
     drop(flag.wait_for(|set| *set).await);
 }
 
-/// Ends when an actor is gone for good without which nobody is the master.
+/// Waits until an actor that the master needs has failed permanently.
 async fn actor_lost(events: &mut broadcast::Receiver<SystemEvent>, system: &System) {
     let is_lost = || [cluster_path(), locks_path()].iter().any(|path| !system.is_live(path));
     loop {
@@ -308,16 +308,16 @@ async fn actor_lost(events: &mut broadcast::Receiver<SystemEvent>, system: &Syst
     }
 }
 
-/// Follows the leadership of the log: a reign while this node leads, none otherwise.
+/// Follows the Raft leadership and runs the master exactly while this node is the leader.
 struct Leader {
     system: System,
     store: Store,
     config: MasterConfig,
     router: Arc<ClusterRouter>,
     leave: watch::Sender<bool>,
-    /// Set when it is known who leads.
+    /// Set when the leader is known.
     settled: watch::Sender<bool>,
-    /// Who leads, as this node was told; believed when the log here has stopped and tells nothing.
+    /// The master according to the last `FollowMaster` message; used if the local log has stopped.
     told: watch::Receiver<NodeUuid>,
 }
 
@@ -338,7 +338,7 @@ impl Leader {
                 (_, unchanged) => master = unchanged,
             }
             if let Leadership::Follower { leader } = now {
-                // One that has not heard of the log yet believes whom it was told of.
+                // Until Raft reports its first leader, keep routing to the announced master.
                 if leader.is_some() || *self.settled.borrow() {
                     self.router.set_master(leader);
                 }
@@ -393,13 +393,13 @@ impl Leader {
         }
     }
 
-    /// Nobody is the master meanwhile, and whoever looks for one asks again.
+    /// Transfers the leadership. There is no master in the meantime, so callers retry.
     async fn hand_over(&self) {
         self.router.set_master(None);
         witness::hand_over(&self.store).await;
     }
 
-    /// A destroyed cluster ends when its last job has.
+    /// Makes the node leave once the cluster is destroyed and its last job has finished.
     fn notice_destruction(&self) {
         let state = self.store.snapshot();
         if state.divergence().is_none() && state.destroyed && state.unfinished.is_empty() {

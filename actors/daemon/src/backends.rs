@@ -17,7 +17,7 @@ use gantry_storage::{
 use crate::error::DaemonError;
 use crate::state_dir::{NodeFile, StateDir};
 
-/// All hypervisors there are; which of them are used is a matter of the configuration.
+/// Registers every supported hypervisor. The cluster configuration decides which ones are used.
 pub fn hypervisors(
     state_dir: &StateDir,
     file: &NodeFile,
@@ -43,7 +43,7 @@ pub fn hypervisors(
     Ok(all.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))
 }
 
-/// Those whose disks are outside the nodes.
+/// Adds the backends whose disks are stored outside the nodes.
 fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
     let runner = Arc::new(RealRunner);
     let pool = Arc::new(Pool);
@@ -62,7 +62,7 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
         .with(Arc::new(BlockdevStorage::new(pool)))
 }
 
-/// All storages there are.
+/// Registers every storage backend that this node can use.
 pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry, DaemonError> {
     let allowed = AllowedPaths::new(state_dir.storage_paths());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))

@@ -1,9 +1,9 @@
-//! The certificates of a running node: stored, renewed, and put into the link.
+//! Stores and renews the certificates of a running node, and installs them in the link.
 //!
-//! It owns the files `node.pem`, `admin.pem`, `reader.pem` and `trust.pem` while the daemon runs,
-//! and the link's identity. Used by the node calls (through `Membership`), by the renewal
-//! (`renewal`), and on a holder of the log by what follows its state. A replacement is on disk
-//! before it is used, authorities before the certificate that needs them.
+//! While the daemon runs, this module owns the link's identity and the files `node.pem`,
+//! `admin.pem`, `reader.pem` and `trust.pem`. Its callers are the node calls (through
+//! `Membership`), the `renewal` task and, on a Raft member, the task that follows the replicated
+//! state. A new certificate is written to disk before it is used, and after the CAs that it needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,38 +36,38 @@ use uuid::Uuid;
 use crate::renewal::{Due, Looked, Renewer};
 use crate::signer::Keyring;
 
-/// How long the master may take to answer. It signs in a millisecond; this is for one that is just
-/// taking over. Lower fails renewals in a change of leader, higher makes a node call wait for a
-/// master that is gone.
+/// How long the master may take to answer. Signing takes a millisecond; the rest allows for a
+/// takeover. A lower value fails renewals during a leader change; a higher one makes a node call
+/// wait longer for a dead master.
 const ANSWER: Duration = Duration::from_secs(20);
 
-/// How long work on the files waits for a place on the disk pool.
+/// How long a file operation waits for a slot in the disk pool.
 const DISK_WAIT: Duration = Duration::from_secs(30);
 
-/// The node's own certificate first: what is asked for with it comes after.
+/// In renewal order: the node's own certificate is needed to request the others.
 const KINDS: [CertificateKind; 3] =
     [CertificateKind::Own, CertificateKind::Admin, CertificateKind::Reader];
 
-/// Keeps the certificates of one node.
+/// Manages the certificates of one node.
 pub(crate) struct Certificates {
     dir: IdentityDir,
     cluster: LinkCluster,
     node: Uuid,
-    /// Of the node's own certificate.
+    /// The role of the node's own certificate.
     role: Role,
     platform: Platform,
-    /// When the node's own certificate ends; of the one loaded last.
+    /// Expiry of the node's own certificate, as last loaded.
     own_ends_unix_s: AtomicU64,
-    /// Whether that says that the node is a master candidate.
+    /// Whether that certificate has the master candidate role.
     own_is_candidate: AtomicBool,
-    /// The entry of the log at which that was issued.
+    /// The log revision at which that certificate was issued.
     own_revision: AtomicU64,
     ends: OnceLock<Ends>,
-    /// Asks for a look at the certificates before its time.
+    /// Triggers a renewal check ahead of schedule.
     pub(crate) nudge: Notify,
-    /// One change at a time.
+    /// Serializes changes.
     changing: tokio::sync::Mutex<()>,
-    /// Known on holders of the log only.
+    /// The retiring CA and the nodes that may still use it. Only Raft members know this.
     retiring: Mutex<Option<(String, BTreeSet<NodeId>)>>,
 }
 
@@ -76,7 +76,7 @@ struct Ends {
     link: Arc<QuicLink>,
 }
 
-/// What is on disk.
+/// A certificate loaded from disk.
 struct Stored {
     kind: CertificateKind,
     credentials: Credentials,
@@ -113,17 +113,18 @@ impl Certificates {
         })
     }
 
-    /// The node is connected from now on.
+    /// Attaches the actor system and the link. Call this once.
     pub(crate) fn connect(&self, system: System, link: Arc<QuicLink>) {
         if self.ends.set(Ends { system, link }).is_err() {
             tracing::error!("certificates were connected twice");
         }
     }
 
-    /// Who this node is, from the disk.
+    /// Loads the node's identity from disk.
     ///
     /// # Errors
-    /// When a file cannot be read, or the node's own certificate is missing.
+    /// `IdentityError::Certificate` if the node's own certificate is missing; another variant if a
+    /// file cannot be read.
     pub(crate) fn load_identity(&self) -> Result<LinkIdentity, IdentityError> {
         let credentials = self.dir.load_credentials(self.role)?.ok_or_else(|| {
             IdentityError::Certificate { reason: format!("there is no {} certificate", self.role) }
@@ -144,15 +145,17 @@ impl Certificates {
         Ok(LinkIdentity::Certified { credentials, trust })
     }
 
-    /// Whether others take this node for a master candidate.
+    /// Whether the node's certificate identifies it to peers as a master candidate.
     pub(crate) fn is_candidate(&self) -> bool {
         self.own_is_candidate.load(Ordering::Relaxed)
     }
 
-    /// Follows the log: the authorities that it says, of whom an old one is still believed, and
-    /// whose certificates are revoked. Returns false and does nothing if `revision` is older than
-    /// this node's certificate: it got newer authorities with that, and would lock itself out by
-    /// going back to those of an old entry while it copies the log.
+    /// Applies the replicated trust settings: the trusted CAs, the nodes that may still use a
+    /// retiring CA, and the revoked certificates.
+    ///
+    /// Does nothing and returns `false` if `revision` is older than this node's certificate. Newer
+    /// CAs came with that certificate, and a node that went back to the old ones while it catches
+    /// up with the log would lock itself out.
     pub(crate) async fn follow(
         self: &Arc<Self>,
         trust: &ClusterTrust,
@@ -166,7 +169,7 @@ impl Certificates {
         followed.map(|()| true)
     }
 
-    /// Operators with these certificates are not connected any more.
+    /// Makes the link reject operators whose certificates are revoked.
     pub(crate) fn refuse(&self, revoked: &BTreeMap<HolderUuid, Revision>) {
         if let Some(ends) = self.ends.get() {
             let revoked = revoked.iter().map(|(holder, good_from)| (holder.0, good_from.0));
@@ -189,7 +192,7 @@ impl Certificates {
         self.put_into_link().await
     }
 
-    /// Believes exactly these authorities.
+    /// Replaces the trusted CAs with the PEM `bundle`.
     pub(crate) async fn trust(self: &Arc<Self>, bundle: &str) -> Result<(), Fault> {
         let _changing = self.changing.lock().await;
         if self.store_trust(bundle.to_owned()).await? {
@@ -198,7 +201,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Has every certificate that is kept here made anew.
+    /// Renews every stored certificate.
     pub(crate) async fn renew(self: &Arc<Self>) -> Result<(), Fault> {
         for stored in self.stored().await? {
             self.renew_one(stored.kind).await?;
@@ -206,7 +209,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Whether every certificate that is kept here is of that authority and that new.
+    /// Whether every stored certificate was issued by `authority`, at `issued_from` or later.
     pub(crate) async fn is_renewed(
         self: &Arc<Self>,
         authority: &str,
@@ -219,7 +222,7 @@ impl Certificates {
         }))
     }
 
-    /// When the first of the stored certificates expires.
+    /// The earliest expiry time of the stored certificates.
     pub(crate) async fn expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
         let stored = self.stored().await?;
         let ends = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
@@ -242,7 +245,7 @@ impl Certificates {
             KINDS.into_iter().filter(|kind| all.iter().all(|stored| stored.kind != *kind));
         let missing: Vec<CertificateKind> = missing.collect();
         for stored in all {
-            // Only a candidate gets those of its operators.
+            // Only master candidates get operator certificates.
             if stored.kind != CertificateKind::Own && !self.is_candidate() {
                 continue;
             }
@@ -258,7 +261,7 @@ impl Certificates {
                 if let (Due::Revoked, Some(ends)) = (due, self.ends.get()) {
                     ends.link.leave_old_certificate();
                 }
-                // The next is asked for over a connection that was made with this one.
+                // Request the next certificate over a connection that uses the new one.
                 return Ok(Looked::Changed);
             }
         }
@@ -268,12 +271,12 @@ impl Certificates {
         Ok(looked)
     }
 
-    /// Gets the certificates of this node's operators, as a new or returned candidate needs them.
+    /// Requests the operator certificates that a new or returning master candidate lacks.
     async fn complete(self: &Arc<Self>, missing: &[CertificateKind]) -> Result<(), Fault> {
         for kind in missing {
             match self.renew_one(*kind).await {
                 Ok(()) => tracing::info!(?kind, "a certificate for operators was issued"),
-                // A witness holds the log, but its operators administer nothing.
+                // A witness is a Raft member, but it gets no operator certificates.
                 Err(fault) if fault.code == FaultCode::Forbidden => return Ok(()),
                 Err(fault) => return Err(fault),
             }
@@ -281,14 +284,14 @@ impl Certificates {
         Ok(())
     }
 
-    /// Has the node's own certificate made for another role, for the next start of the daemon.
+    /// Requests a node certificate for another role, to be used after the next restart.
     pub(crate) async fn certify_as(self: &Arc<Self>, role: Role) -> Result<(), Fault> {
         self.certify(CertificateKind::Own, &[role]).await
     }
 
     async fn renew_one(self: &Arc<Self>, kind: CertificateKind) -> Result<(), Fault> {
         match kind {
-            // What it is to be is told by the leader, soon; either certificate serves until then.
+            // The master will soon announce the node's role; either certificate works until then.
             CertificateKind::Own => {
                 self.certify(kind, &[Role::Candidate, Role::Node]).await?;
                 self.put_into_link().await
@@ -322,9 +325,9 @@ impl Certificates {
         self.on_disk("store a certificate", move || dir.save_credentials(&credentials)).await
     }
 
-    /// Replaces an expired certificate without the master, which would refuse the connection. False
-    /// if this node's own state gives it no right to. The state may be old, but the certificate
-    /// names its revision, so a later demotion revokes it.
+    /// Replaces an expired certificate without the master, which would refuse the connection.
+    /// Returns `false` if the local state does not entitle this node to do so. The state may be
+    /// stale, but the certificate records its revision, so a later demotion revokes it.
     async fn sign_own(
         self: &Arc<Self>,
         keys: &dyn CertificateSigner,
@@ -351,7 +354,7 @@ impl Certificates {
         Ok(true)
     }
 
-    /// The link finds that node there from now on.
+    /// Resolves `address` and registers it with the link as the address of `node`.
     pub(crate) async fn know(&self, node: NodeUuid, address: &str) {
         let Some(ends) = self.ends.get().filter(|_| node.0 != self.node) else { return };
         match tokio::net::lookup_host(address).await {
@@ -362,7 +365,7 @@ impl Certificates {
         }
     }
 
-    /// Has the cluster key of that generation handed over, if it is not here.
+    /// Fetches the cluster key from the master unless the keyring already has generation `current`.
     pub(crate) async fn fetch_key(
         &self,
         keyring: &Keyring,
@@ -380,7 +383,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Whether that was another bundle than the one stored.
+    /// Saves the CA bundle and returns whether it differs from the stored one.
     async fn store_trust(&self, bundle: String) -> Result<bool, Fault> {
         let dir = self.dir.clone();
         let cluster = self.cluster;
@@ -395,7 +398,7 @@ impl Certificates {
         .await
     }
 
-    /// The link uses what is on disk from now on.
+    /// Reloads the link's identity from disk.
     async fn put_into_link(self: &Arc<Self>) -> Result<(), Fault> {
         let Some(ends) = self.ends.get() else { return Ok(()) };
         let attempted = "use another certificate";
@@ -462,10 +465,10 @@ fn identity_fault(attempted: &str, error: &IdentityError) -> Fault {
     Fault::from_error(FaultCode::EnvironmentError, attempted, error)
 }
 
-/// The renewer of a node that runs.
+/// The [`Renewer`] of a real node.
 pub(crate) struct NodeRenewer {
     pub(crate) certificates: Arc<Certificates>,
-    /// The keys and the log, on a master candidate.
+    /// The keyring and the store, with which a master candidate can sign its own certificate.
     pub(crate) own_authority: Option<(Arc<Keyring>, Store)>,
 }
 

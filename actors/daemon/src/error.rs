@@ -1,58 +1,57 @@
-//! What can go wrong while a node is set up or runs.
+//! The daemon's error type.
 
 use gantry_model::errors::Fault;
 use gantry_model::names::{ClusterName, NodeName};
 
 use crate::state_dir::StateDirError;
 
-/// Why a node could not be set up, or stopped.
+/// An error while setting up or running a node.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
-    /// The state directory.
+    /// The state directory is unusable.
     #[error("use the state directory")]
     StateDir(#[from] StateDirError),
     /// There is no node in the state directory.
     #[error("{} does not belong to a cluster", state_dir.display())]
     NotANode { state_dir: std::path::PathBuf },
-    /// A node could not come again into its old directory.
+    /// The directory belongs to a node that the cluster did not allow to rejoin.
     #[error("{} already belongs to node {node} of cluster {cluster}", state_dir.display())]
     Belongs {
         state_dir: std::path::PathBuf,
-        /// Of which cluster it is.
         cluster: ClusterName,
         node: NodeName,
-        /// Why that node does not come again by this token.
+        /// Why the token does not let that node rejoin.
         #[source]
         fault: Box<Fault>,
     },
-    /// The log of a holder is gone. It may have promised its vote, and would not know.
+    /// A Raft member has lost its log, and with it the record of its votes.
     #[error(
         "the log of node {node} is gone: {} is missing; the node must not vote without the record \
          of its earlier votes",
         log.display()
     )]
     LogLost { node: NodeName, log: std::path::PathBuf },
-    /// The journal of a node is gone. What it was told to do would be done again.
+    /// The node has lost its journal, so it might repeat calls that it has already executed.
     #[error(
         "the journal of node {node} is gone: {} is missing or empty; the node must not act \
          without the record of its earlier actions",
         journal.display()
     )]
     JournalLost { node: NodeName, journal: std::path::PathBuf },
-    /// The log has ended, and neither the disk nor another holder is why.
+    /// The log has stopped because of a bug, not because of the disk or another member.
     #[error("the log of node {node} has stopped because of an internal error")]
     LogEnded { node: NodeName },
-    /// Wrong input; names the field.
+    /// Invalid input; the message says which.
     #[error("{0}")]
     Input(String),
-    /// The cluster refused.
+    /// The cluster rejected a request.
     #[error("{attempted}")]
     Refused {
         attempted: &'static str,
         #[source]
         fault: Fault,
     },
-    /// A part could not be started, or failed.
+    /// A component failed or could not be started.
     #[error("{attempted}")]
     Part {
         attempted: &'static str,
@@ -62,13 +61,13 @@ pub enum DaemonError {
 }
 
 impl DaemonError {
-    /// Whether a node that has run may run again without anybody doing something about this: a part
-    /// did not start, or its disk took nothing.
+    /// Whether a restart may succeed without an operator: a component failed to start, or a file in
+    /// the state directory could not be accessed.
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Part { .. } | Self::StateDir(StateDirError::File { .. }))
     }
 
-    /// Says what was attempted when a part failed.
+    /// Returns a function for `map_err` that wraps an error together with what was `attempted`.
     pub fn part<E>(attempted: &'static str) -> impl FnOnce(E) -> Self
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,

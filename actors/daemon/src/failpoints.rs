@@ -1,8 +1,8 @@
-//! Where a daemon kills itself, for tests of crashes: with SIGKILL, so that nothing is cleaned up.
+//! Failpoints for crash tests. The daemon kills itself with SIGKILL, so nothing is cleaned up.
 //!
-//! `instance.start:after-effect` is a point of a node call; `commit:3:before` is the third entry
-//! that this process proposes under its reign, `after` the moment when the entry is durable and
-//! nobody has been told. Takeovers are not counted: they come before a daemon answers.
+//! `instance.start:after-effect` names a point in a node call. `commit:3:before` is the point
+//! before this process proposes its third entry as the master; with `after`, the entry is durable
+//! but not yet acknowledged. Takeovers are not counted, as they happen before the daemon answers.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -13,31 +13,30 @@ use gantry_host::ProcessIdentity;
 use gantry_node::{CrashPoints, CrashSpec, CrashSpecError};
 use gantry_store::{CommitMoment, Store};
 
-/// The word in front of the number of a commit.
+/// The prefix of commit crash points.
 const COMMIT: &str = "commit";
 
-/// A text that names no crash point.
+/// An invalid crash point.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CrashPointError {
-    /// It begins like that of a commit.
+    /// The text has the commit prefix, but the rest is malformed.
     #[error("{text:?} is not a crash point of a commit; give commit:<number from 1>:before|after")]
     Commit { text: String },
-    /// It should be that of a node call.
+    /// The text has no commit prefix and does not name a point in a node call.
     #[error("{text:?} names no commit, so it should name a node call")]
     Call {
         text: String,
-        /// What is wrong with it.
         #[source]
         source: CrashSpecError,
     },
 }
 
-/// A crash point.
+/// A point at which the daemon kills itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrashPoint {
-    /// Of a node call.
+    /// A point in a node call.
     Call(CrashSpec),
-    /// Of a commit, counted from 1.
+    /// A point in the nth commit, counted from 1.
     Commit(u64, CommitMoment),
 }
 
@@ -62,7 +61,7 @@ impl FromStr for CrashPoint {
 }
 
 impl CrashPoint {
-    /// What the node asks at its crash points.
+    /// Returns the crash points for the node agent.
     pub(crate) fn of_calls(point: Option<Self>) -> CrashPoints {
         match point {
             Some(Self::Call(spec)) => CrashPoints::at(spec, kill_us),
@@ -70,7 +69,7 @@ impl CrashPoint {
         }
     }
 
-    /// Watches the commits of a store.
+    /// If this is a commit crash point, installs a hook in `store` that crashes there.
     pub(crate) fn watch(self, store: &Store) {
         let Self::Commit(number, at) = self else { return };
         let n_seen = AtomicU64::new(0);

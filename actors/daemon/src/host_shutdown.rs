@@ -1,8 +1,7 @@
-//! Guests shut down with their machine, as they would on one of their own.
+//! Shuts guests down cleanly when the host shuts down.
 //!
-//! Restarts of the daemon leave guests alone. When the machine itself goes down they would be
-//! killed, so the daemon asks them to shut down first. The master starts them again when the
-//! machine is back.
+//! A restart of the daemon leaves guests running. A shutdown of the host would kill them, so the
+//! daemon asks them to shut down first. The master starts them again when the host is back.
 
 use std::time::Duration;
 
@@ -13,26 +12,26 @@ use gantry_model::rpc::report::GuestReport;
 
 use crate::service;
 
-/// How long guests may take to shut down, as where a job stops one. Lower kills guests that write
-/// their data; higher delays the machine when one does not react.
+/// How long guests may take to shut down; the same as when a job stops one. A lower value kills
+/// guests that are still writing data; a higher one lets an unresponsive guest delay the host.
 const GUESTS_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// What else the service manager waits for: the processes of guests that were killed.
+/// Extra time requested from the service manager, for killed guest processes to exit.
 const MARGIN: Duration = Duration::from_secs(30);
 
-/// How long systemd may take to say what it does.
+/// How long `systemctl` may take to report the system state.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Whether systemd is taking the machine down.
+/// Whether systemd is shutting the host down.
 pub async fn machine_goes_down(runner: &dyn CommandRunner) -> bool {
     let command = Command::new("/usr/bin/systemctl")
         .args(["show", "--property=SystemState", "--value"])
         .timeout(ANSWER_TIME_MAX);
-    // Without systemd nobody says it.
+    // Without systemd the command fails, which counts as "no".
     runner.run(command).await.is_ok_and(|output| output.text().trim() == "stopping")
 }
 
-/// Asks all guests to shut down, at the same time, and waits for them.
+/// Shuts all guests down concurrently and waits for them.
 pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     let mut stopping = Vec::new();
     for hypervisor in hypervisors.iter() {

@@ -1,8 +1,7 @@
-//! Making a cluster of one node (row C6): the authority, the identities, the first entry of the
-//! log.
+//! Creates a one-node cluster: the CA, the certificates and the first log entry.
 //!
-//! Works on a state directory that no daemon uses yet. Its last act is `node.json`; a directory
-//! without that file is not a node, so an initialisation that was interrupted can be done again.
+//! No daemon may be using the state directory. `node.json` is written last, and a directory without
+//! it is not a node, so an interrupted initialization can be repeated.
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
@@ -26,7 +25,7 @@ use crate::error::DaemonError;
 use crate::log_parts::LogParts;
 use crate::state_dir::{NodeFile, StateDir, StateDirError};
 
-/// What a cluster begins with.
+/// The initial configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct InitOptions {
     pub cluster_name: ClusterName,
@@ -42,7 +41,7 @@ pub struct InitOptions {
     pub file_storage_dir: String,
     /// Directory of `sharedfile` disks, the same on every node; absolute.
     pub shared_file_storage_dir: String,
-    /// Parameters of interfaces that have none of their own.
+    /// Default NIC parameters.
     pub nicparams: NicParams,
     /// First three bytes of generated MAC addresses.
     pub mac_prefix: String,
@@ -50,20 +49,21 @@ pub struct InitOptions {
     pub beparams: BackendParams,
     /// Defaults of hypervisor parameters.
     pub hvparams: HypervisorDefaults,
-    /// How many nodes should hold the log.
+    /// The desired number of master candidates.
     pub candidate_pool_size: u32,
-    /// What else an operator sets.
+    /// The remaining cluster-wide settings.
     pub settings: ClusterSettings,
-    /// What instances may be like.
     pub policy: InstancePolicy,
-    /// Address of this node to replicate disks over, where it is another one.
+    /// This node's address for disk replication, if it differs from `address`.
     pub secondary_ip: Option<IpAddr>,
 }
 
-/// Makes the cluster.
+/// Creates a cluster with this node as its master.
 ///
 /// # Errors
-/// When the directory belongs to a cluster already, is in use, or cannot be written.
+/// - [`DaemonError::Input`] if an option is invalid or the directory already belongs to a cluster.
+/// - [`DaemonError::StateDir`] if the directory is in use, has leftovers or cannot be written.
+/// - [`DaemonError::Part`] if another step fails, such as creating the log.
 pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile, DaemonError> {
     for (what, directory) in [
         ("file storage directory", &options.file_storage_dir),
@@ -92,7 +92,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     }
     state_dir.check_no_log()?;
     if state_dir.has_journal() {
-        // It refuses what a new cluster says, as that of an older master.
+        // An old journal would make the node reject the new cluster's calls as stale.
         return Err(StateDirError::Orphaned { path: state_dir.journal() }.into());
     }
     let _lock = state_dir.lock()?;
@@ -104,7 +104,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     let authority = make_identities(state_dir, cluster, node, now)?.trust().to_pem();
     let first = first_entry(&options, cluster, node, authority, now, &platform);
     bootstrap(state_dir, node, first, &platform).await?;
-    // After the log: an attempt that fails there must not leave the mark of a cluster.
+    // Mark the directory only now, so that a failed bootstrap leaves no marker behind.
     if options.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
         SharedMark::new(cluster)
             .put(options.shared_file_storage_dir.as_ref())
@@ -132,7 +132,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     Ok(file)
 }
 
-/// The address must be one of this machine.
+/// Checks that the secondary IP belongs to this host.
 fn check_secondary(address: Option<IpAddr>) -> Result<(), DaemonError> {
     let Some(address) = address else { return Ok(()) };
     match UdpSocket::bind((address, 0)) {
@@ -143,7 +143,7 @@ fn check_secondary(address: Option<IpAddr>) -> Result<(), DaemonError> {
     }
 }
 
-/// A cluster whose first node lacks the volume group could not create a disk.
+/// Checks that the volume group exists if LVM is enabled; otherwise no disk could be created.
 async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
     let group = options.settings.vg_name.as_deref();
     let wanted = group.filter(|_| options.enabled_disk_templates.iter().any(|it| it.is_on_lvm()));
@@ -229,7 +229,7 @@ async fn bootstrap(
     LogParts::real(state_dir.log_in_making(), false).bootstrap(node, platform, first).await
 }
 
-/// The options of a small cluster, for tests of what works on its first entry.
+/// Options for a minimal cluster, for tests that need a first log entry.
 #[cfg(test)]
 pub(crate) fn tests_options() -> InitOptions {
     InitOptions {

@@ -1,12 +1,12 @@
-//! Joining a cluster with a one-time token (row C106).
+//! Joins a cluster with a one-time token.
 //!
-//! The token says which authority to trust and which master candidates may be shown the secret: any
-//! other node of the cluster could use it and join in place of this one. Whoever is the master by
-//! now, the candidates pass the request on. The last act is `node.json`, as with initialisation.
+//! The token names the CA to trust and the master candidates that may see the secret; any other
+//! node could use the secret to join in this node's place. The candidates forward the request to
+//! the current master. As in `init`, `node.json` is written last.
 //!
-//! A node that comes again (S139) may find its old state directory. Guests, disks and the journal
-//! of what was done for the cluster stay there; the log and the cluster keys are put away, because
-//! the cluster has taken both from the node before it answered.
+//! A node that rejoins may still have its old state directory. Its guests, disks and journal are
+//! kept. Its log and cluster keys are discarded, because the cluster has withdrawn both from the
+//! node before it answers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,22 +28,27 @@ use tokio::time::Instant;
 use crate::error::DaemonError;
 use crate::state_dir::{NodeFile, StateDir};
 
-/// How long the cluster may take to admit a node: it waits for the big lock, that is for every job
-/// that runs now.
+/// How long the cluster may take to admit a node. Admission waits for the big lock, and so for all
+/// running jobs.
 const ADMISSION: Duration = Duration::from_secs(120);
 
-/// How long the candidates are tried when none of them answers. Lower fails on a busy machine;
-/// higher delays the error message when a firewall blocks the way.
+/// How long to keep trying while no candidate answers. A lower value fails on a busy machine; a
+/// higher one delays the error when a firewall blocks the connection.
 const REACH: Duration = Duration::from_secs(10);
 
-/// How long the goodbye may take.
+/// How long closing the connection may take.
 const GOODBYE: Duration = Duration::from_millis(500);
 
-/// Joins.
+/// Joins the cluster of `token` and writes the node's identity to `state_dir`.
+///
+/// `address` is where the daemon will listen. Set `is_address_guessed` unless the user chose it.
 ///
 /// # Errors
-/// When the directory is that of another node, the cluster cannot be reached or is not the one of
-/// the token, or the token is refused.
+/// - [`DaemonError::Belongs`] if the directory belongs to a node that may not rejoin.
+/// - [`DaemonError::Refused`] if the master rejects the request for another reason.
+/// - [`DaemonError::Part`] if no master candidate can be reached.
+/// - [`DaemonError::Input`] if the answer names another node or CA.
+/// - [`DaemonError::StateDir`] if the directory is in use or cannot be written.
 pub async fn join(
     state_dir: &StateDir,
     token: &JoinToken,
@@ -112,26 +117,26 @@ pub async fn join(
     Ok(file)
 }
 
-/// Puts away what must not stay of the node that the directory belonged to before.
+/// Clears away the state of the directory's previous node that must not be reused.
 fn clear_out(
     state_dir: &StateDir,
     before: &NodeFile,
     (cluster, node): (ClusterUuid, NodeUuid),
 ) -> Result<(), DaemonError> {
     if before.node != node {
-        // It was removed from the cluster, and this is a new one.
+        // The previous node was removed from the cluster, and a new node takes its place.
         state_dir.destroy_keys()?;
         state_dir.retire(before.cluster)?;
     } else if before.cluster != cluster {
-        // Its cluster was merged into this one. Disks, images and scripts stay.
+        // The node's cluster was merged into this one. Disks, images and scripts are kept.
         state_dir.destroy_keys()?;
         state_dir.put_journal_away(before.cluster)?;
     }
     Ok(())
 }
 
-/// Joins the cluster that this node's own was merged into. If that cluster does not admit it, it
-/// starts as the node that it was, so the merge can reach it again.
+/// Joins the cluster that this node's cluster was merged into. If that fails, the node restarts
+/// with its old identity, so that the merge can reach it again.
 pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: String) {
     match join(state_dir, token, (address, true)).await {
         Ok(file) => tracing::info!(cluster = %file.cluster_name, "joined another cluster"),
@@ -141,8 +146,8 @@ pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: 
     }
 }
 
-/// The authority of the token, and no other that the answer names. While the authority is being
-/// replaced there is another one: the daemon hears of it from the master when it runs.
+/// Reduces `trust` to the CA that the token names. During a CA rotation there is a second one,
+/// which the daemon gets from the master once it runs.
 fn vouched(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
     trust.only(token.authority).ok_or_else(|| {
         let text = "the cluster does not trust the authority that the join token names";
@@ -150,7 +155,7 @@ fn vouched(trust: Trust, token: &JoinToken) -> Result<Trust, DaemonError> {
     })
 }
 
-/// Shows the token to one of its doors.
+/// Sends the join request to one of the master candidates in the token.
 async fn present(token: &JoinToken, request: &Join) -> Result<Joined, DaemonError> {
     let boot = BootId(uuid::Uuid::new_v4());
     let link = QuicLink::client(LinkIdentity::joiner(token), boot, Arc::new(RefuseInbound))
@@ -166,15 +171,15 @@ async fn present(token: &JoinToken, request: &Join) -> Result<Joined, DaemonErro
     })
 }
 
-/// With all that it says in its message: as the cause of an error only that is shown.
+/// Moves all details of a fault into its message, the only part that an error chain displays.
 fn whole(fault: Fault) -> Fault {
     let message = fault.one_line();
     Fault { message, chain: Vec::new(), hooks: Vec::new(), ..fault }
 }
 
-/// Asks one after the other until there is an answer: the master may have changed just now, and the
-/// same request again makes no second node. If none answers, it fails as the first did, which was
-/// the master when the token was made.
+/// Tries the candidates in turn until one answers. Retrying is safe, as a repeated request does not
+/// add a second node, and useful, as the master may have just changed. If none answers, returns the
+/// error of the first candidate, which was the master when the token was created.
 async fn ask_doors(link: &QuicLink, doors: &[Door], body: &Bytes) -> Result<Bytes, DaemonError> {
     let until = Instant::now() + ADMISSION;
     let reach_until = Instant::now() + REACH;

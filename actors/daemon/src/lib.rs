@@ -1,9 +1,9 @@
-//! The wiring: a node as a library, and what the command line does to the machine it runs on.
+//! The Gantry daemon as a library, and the local operations that set up a node.
 //!
-//! It owns: the state directory ([`StateDir`]), making a cluster ([`init`]) and joining one
-//! ([`join`]), the wiring of a node ([`Assembly`]) and a running one ([`RunningNode`]), the demo.
-//! The binary calls it through [`LocalMachine`]; an embedder uses the parts. Deliberately absent:
-//! any decision of the cluster.
+//! This crate manages the state directory ([`StateDir`]), creates a cluster ([`init`]), joins one
+//! ([`join`]), assembles a node ([`Assembly`]) and runs it ([`RunningNode`]). The `gantry` binary
+//! calls it through `LocalMachine`; embedders use the same API. It makes no cluster-level
+//! decisions.
 
 mod assembly;
 pub mod backends;

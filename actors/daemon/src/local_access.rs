@@ -1,8 +1,7 @@
-//! Who on this machine may do what, by the credentials of the process at the other end of the
-//! daemon's socket.
+//! Access control for the daemon's local socket, based on the peer's process credentials.
 //!
-//! Root and the daemon's own user are admins; so are members of one group, and members of another
-//! are readers. Groups are looked up at each connection: who is added to one need not wait.
+//! Root and the daemon's own user are admins. Other users get their role from the [`LocalGroups`]
+//! that they are in. Groups are looked up when a process connects, so a change needs no restart.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -23,35 +22,36 @@ use tokio::time::Instant;
 use crate::error::DaemonError;
 use crate::state_dir::{NodeFile, StateDir};
 
-/// How long a lookup of groups may take. A directory server answers in milliseconds or not at all;
-/// higher keeps a command waiting for one that is down, lower refuses over a slow line.
+/// Timeout of a group lookup. A directory server answers in milliseconds or not at all. A higher
+/// value makes commands wait for a dead server; a lower one rejects users if the network is slow.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a verdict is good for. Longer keeps those out who were just added to a group; without
-/// any, a process that connects in a loop has its groups looked up each time.
+/// How long an access decision is cached. A longer time locks out users who were just added to a
+/// group; without the cache, a process that connects in a loop would cause a lookup each time.
 const JUDGED_FOR: Duration = Duration::from_secs(1);
 
-/// Most verdicts that are kept. Each has a line of text.
+/// Maximum number of cached decisions. Each takes about a line of text.
 const JUDGED_MAX: usize = 1_000;
 
-/// Lookups at once. Others use the same threads; lower lets one slow lookup delay all commands.
+/// Maximum number of concurrent lookups, which share their threads with other work. With fewer, one
+/// slow lookup would delay all commands.
 const LOOKUPS_MAX: usize = 4;
 
-/// The socket where members of the groups may knock. Everybody may connect and is then judged: one
-/// file has one group, and a process that is refused is told why by the daemon alone.
+/// Socket mode if any of the groups exists. Anyone may connect, and the daemon checks access: a
+/// file can have only one group, and only the daemon can tell a rejected user the reason.
 const MODE_JUDGED: u32 = 0o666;
 
-/// The socket where there are no groups.
+/// Socket mode if none of the groups exists.
 const MODE_OWNER: u32 = 0o600;
 
 /// Groups whose members may talk to the daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalGroups {
-    /// Its members may do everything.
+    /// Members have full access.
     pub admin: String,
-    /// Its members may look.
+    /// Members have read-only access.
     pub reader: String,
-    /// Its members may look, also at serial consoles.
+    /// Members have read-only access, including serial consoles.
     pub console: String,
 }
 
@@ -62,7 +62,7 @@ impl Default for LocalGroups {
     }
 }
 
-/// The numbers of [`LocalGroups`]; a group need not exist.
+/// The GIDs of [`LocalGroups`]; `None` for a group that does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct GroupIds {
     admin: Option<u32>,
@@ -80,8 +80,8 @@ impl LocalGroups {
     }
 }
 
-/// Opens the socket of a running node. Without one commands go on over the network, so that a path
-/// that is too long or a file system without sockets keeps no node down.
+/// Opens the local socket. Returns `None` if it cannot be bound: commands then use the network, so
+/// an overlong path or a file system without sockets does not keep the node from starting.
 pub(crate) async fn listen(
     state_dir: &StateDir,
     file: &NodeFile,
@@ -174,7 +174,7 @@ impl NotAMember {
     }
 }
 
-/// The gate of a daemon.
+/// Assigns roles to local processes by group membership.
 struct GroupGate {
     own: u32,
     groups: LocalGroups,
@@ -183,10 +183,10 @@ struct GroupGate {
     lookups: Semaphore,
 }
 
-/// The error is shared, because a verdict is cached and given to several connections.
+/// The error is shared, because a cached decision is returned to several connections.
 type Verdict = Result<Role, Arc<AccessError>>;
 
-/// What was said of a user and group, and when.
+/// A cached decision for a UID and GID, and when it was made.
 type Judged = (Instant, Verdict);
 
 impl GroupGate {
@@ -253,7 +253,7 @@ impl LocalGate for GroupGate {
     }
 }
 
-/// The role of somebody who is neither root nor the daemon's user.
+/// Returns the role of a user who is neither root nor the daemon's user.
 fn decide(
     who: LocalCredentials,
     account: Option<&Account>,

@@ -1,10 +1,9 @@
-//! What a daemon does when its log ends without being told to.
+//! Handles an unexpected stop of the Raft log.
 //!
-//! A disk that took nothing for a moment must not cost the cluster a voter: the daemon waits until
-//! the disk takes something again, and starts its node anew. Room for that is kept on the disk in
-//! advance, so that an operator can still remove what fills it. If the disk is not why the log has
-//! ended, that is a fault of the program, and the process ends. A log that was told to stop stays
-//! stopped.
+//! A temporary disk failure must not cost the cluster a voter, so the daemon waits until the disk
+//! is writable again and then restarts the node. It reserves disk space in advance, so that an
+//! operator can still remove whatever has filled the disk. If the log stopped because of a bug, the
+//! process exits. A log that was stopped on purpose stays stopped.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -21,28 +20,27 @@ use tokio::time::Instant;
 use crate::assembly::Assembly;
 use crate::state_dir::{NodeFile, StateDir};
 
-/// Room that is kept: a thousand jobs. Lower and it is used up before somebody has looked; higher
-/// takes from the disk what others could use.
+/// Reserved disk space, enough for a thousand jobs. Less would be used up before an operator
+/// reacts; more would waste space.
 const RESERVE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// What a disk must take before the log is opened on it again: more than opening writes.
+/// Size of the test write before the log is reopened; more than opening the log writes.
 const TRIAL_BYTES: usize = 256 * 1024;
 
-/// Pause before a disk is tried again. Lower writes more often to one that is ill, higher leaves
-/// the cluster without this voter for longer.
+/// Interval between test writes. A shorter one stresses a failing disk; a longer one leaves the
+/// cluster without this voter for longer.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
-/// How often the reserve is made that could not be made before.
+/// How often the reserve is checked and, if it is missing, allocated.
 const RESERVE_AGAIN: Duration = Duration::from_secs(60);
 
-/// How long a node must have run for its next failure to be a new one. One that fails at once again
-/// would otherwise start all the time.
+/// A failure within this time after the start delays the restart, to avoid a tight restart loop.
 const RAN_WELL: Duration = Duration::from_secs(30);
 
-/// Pause before a node starts again that has failed soon after its last start.
+/// The restart delay after such an early failure.
 const FAILED_AGAIN: Duration = Duration::from_secs(3);
 
-/// Room on the disk of the log.
+/// Reserved space on the log's disk.
 #[derive(Clone)]
 struct Reserve {
     file: PathBuf,
@@ -54,7 +52,7 @@ impl Reserve {
         Self { file: log.join("reserve"), trial: log.join("trial") }
     }
 
-    /// Keeps the room, if the disk has more than that.
+    /// Allocates the reserve if it is missing. Requires twice its size in free space.
     fn keep(&self) -> io::Result<()> {
         // A crash may have left it empty.
         if self.file.metadata().is_ok_and(|file| file.len() >= RESERVE_BYTES) {
@@ -72,7 +70,7 @@ impl Reserve {
         made.inspect_err(|_| drop(std::fs::remove_file(&self.file)))
     }
 
-    /// Gives the room away, and finds out whether the disk takes anything.
+    /// Frees the reserve and tests whether the disk is writable.
     fn release(&self) -> io::Result<()> {
         match std::fs::remove_file(&self.file) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -94,8 +92,8 @@ async fn on_disk(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::
     run_blocking(pool, work).await.map_err(io::Error::other)?
 }
 
-/// Looks after the log of a node, if it holds one. Sets `change` when the node is to start anew,
-/// and what it returns when the process is to end.
+/// Monitors the log if the node has one. Sets `restart` when the node must restart. The returned
+/// flag is set when the process must exit.
 pub(crate) fn look_after(
     assembly: &Assembly,
     state_dir: StateDir,
@@ -147,8 +145,8 @@ async fn until_it_ends(
     change.send_replace(true);
 }
 
-/// The node starts anew without the log: the new master may want it to hold the present one, and
-/// would otherwise take the old one for that.
+/// Restarts the node without its outdated log. The new master may make this node a Raft member
+/// again, and would then mistake the old log for the current one.
 fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
     tracing::warn!("the cluster was recovered without this node's log; moving it aside");
     let noted = state_dir.load_node().and_then(|file| match file {
@@ -166,7 +164,7 @@ fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
     }
 }
 
-/// Keeps the reserve, for as long as it is polled.
+/// Maintains the reserve. Never returns.
 async fn keep_reserve(reserve: &Reserve) {
     let mut is_said = false;
     loop {

@@ -1,4 +1,4 @@
-//! The log of a node, before it is opened.
+//! Settings for opening a node's Raft log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,32 +17,32 @@ use gantry_store::{
 
 use crate::error::DaemonError;
 
-/// Where the log is, and who works on it.
+/// Where a log is stored and how it runs.
 #[derive(Clone)]
 pub struct LogParts {
-    /// Its directory; only a name where the disk is not the real one.
+    /// The log directory; just a label on a simulated disk.
     pub dir: PathBuf,
-    /// Whether it was open while others could reach this node.
+    /// Whether the log has been open while this node was reachable, and so may contain votes.
     pub in_use: bool,
-    /// Where bytes are kept.
+    /// The real disk or a simulated one.
     pub disk: DiskKind,
-    /// Which thread it runs on.
+    /// The thread that the log runs on.
     pub home: Home,
-    /// Which state levels it is used with: those of this program, or less, as an older one has.
+    /// The supported state levels. A simulation narrows them to imitate an older release.
     pub levels: Levels,
 }
 
 impl LogParts {
-    /// Files in a directory, a thread of its own.
+    /// A log on the real disk, running on its own thread.
     #[must_use]
     pub fn real(dir: PathBuf, in_use: bool) -> Self {
         Self { dir, in_use, disk: DiskKind::Real, home: Home::OwnThread, levels: STATE_LEVELS }
     }
 
-    /// Makes this node the first holder of a new log, and `first` its first entry.
+    /// Creates a log with `node` as its only member and `first` as its first entry.
     ///
     /// # Errors
-    /// When there is a cluster in it already, or the disk fails.
+    /// [`DaemonError::Part`] if the log already contains a cluster or the disk fails.
     pub async fn bootstrap(
         &self,
         node: NodeUuid,
@@ -57,7 +57,7 @@ impl LogParts {
         done.and(closed)
     }
 
-    /// On the platform's clock and randomness.
+    /// Builds the store configuration, using the platform's clock and RNG.
     pub(crate) fn store_config(
         &self,
         node: NodeUuid,
@@ -82,7 +82,7 @@ impl LogParts {
     }
 }
 
-/// The transport of a log with one holder: there is nobody to talk to.
+/// The transport of a log with a single member. Every send fails.
 pub(crate) struct Alone;
 
 impl RaftTransport for Alone {

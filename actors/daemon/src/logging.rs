@@ -1,8 +1,7 @@
-//! The log of the daemon: the one place where `tracing-subscriber` is set up for it.
+//! Sets up `tracing-subscriber` for the daemon.
 //!
-//! Where standard error is the journal of systemd, each line begins with its priority, in the form
-//! of sd-daemon(3), which the journal takes off, and has no time of its own: so
-//! `journalctl -p warning` finds what it should, and no line has two times.
+//! If stderr is the systemd journal, each line starts with a sd-daemon(3) priority prefix, so that
+//! `journalctl -p warning` works. The timestamp is then omitted, because the journal adds its own.
 
 use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
@@ -19,7 +18,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, Registry, registry};
 
-/// Set by systemd for what writes to the journal: device and inode of the stream.
+/// systemd sets this to the device and inode of the stream that is connected to the journal.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
 /// A layer that sends spans to a collector of traces.
@@ -29,9 +28,8 @@ pub struct TraceSink {
     pub target: &'static str,
 }
 
-/// Writes the log to standard error, where the service manager keeps it: INFO and above unless
-/// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `Targets`). Called again,
-/// it does nothing.
+/// Logs to stderr at level INFO and above, unless `level`, `debug` or `GANTRY_LOG` (in the syntax
+/// of tracing's `Targets`) says otherwise. Later calls do nothing.
 pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink>) {
     let chosen = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
     let mut filter = chosen.unwrap_or_else(|| usual(level, debug));
@@ -41,14 +39,14 @@ pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink
     let export = traces.map(|traces| traces.layer);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| Named(std::io::stderr()))
-        // Said with eprintln!, which panics when standard error takes nothing: a full disk under
-        // the log file would take the threads of a daemon that could go on.
+        // Internal errors are printed with `eprintln!`, which panics if stderr is not writable. A
+        // full disk under the log file would then kill the daemon's threads.
         .log_internal_errors(false)
         .with_target(false);
     let journal = std::env::var(JOURNAL_VARIABLE).ok();
     let is_journal = journal.is_some_and(|named| is_stream(&named, std::io::stderr()));
     let lines = match (json, is_journal) {
-        // Programs compare ids.
+        // JSON is read by programs, so it keeps the IDs.
         (true, true) => {
             lines.with_writer(std::io::stderr).json().map_event_format(Prioritised).boxed()
         }
@@ -56,12 +54,13 @@ pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink
         (false, true) => for_journal(lines).boxed(),
         (false, false) => lines.with_ansi(false).boxed(),
     };
-    // An embedder may have set up its own; that one stays.
+    // If an embedder has installed a subscriber, keep it.
     let _already_set = registry().with(export).with(lines).with(filter).try_init();
 }
 
-/// Raft's own details are not for operators. Its API also logs the errors that it returns, such as
-/// one for each request that meets its shutdown; the store reports those where it handles them.
+/// Builds the filter for the command-line options. openraft's details are of no use to operators.
+/// Its API also logs the errors that it returns, such as one per request during shutdown; the store
+/// reports those where it handles them.
 fn usual(level: Option<&str>, debug: u8) -> Targets {
     const RAFT: &str = "openraft=error,openraft::raft=off";
     let text = match (level, debug) {
@@ -74,19 +73,19 @@ fn usual(level: Option<&str>, debug: u8) -> Targets {
     text.parse().unwrap_or_else(|_| Targets::new().with_default(Level::INFO))
 }
 
-/// The configuration whose nodes and instances are named in the log.
+/// The state in which the names of nodes and instances are looked up for log lines.
 static KNOWN: RwLock<Option<Snapshot>> = RwLock::new(None);
 
-/// From now on the log has the names of the nodes and instances in `state`.
+/// Makes log lines use the node and instance names in `state`.
 pub(crate) fn know(state: Snapshot) {
     *KNOWN.write().unwrap_or_else(PoisonError::into_inner) = Some(state);
 }
 
-/// Writes lines with names in the place of ids.
+/// A writer that replaces IDs with names.
 struct Named<W>(W);
 
 impl<W: io::Write> io::Write for Named<W> {
-    /// Takes all of `line`: it is one event.
+    /// Always writes all of `line`, which is one event.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner).clone();
         let name = |id| known.as_ref().and_then(|state| state.name_of(id));
@@ -99,7 +98,7 @@ impl<W: io::Write> io::Write for Named<W> {
     }
 }
 
-/// As lines of the journal.
+/// Formats lines for the systemd journal.
 fn for_journal<S, W>(
     lines: Layer<S, format::DefaultFields, format::Format, W>,
 ) -> Layer<S, format::DefaultFields, Prioritised<format::Format<format::Full, ()>>, W>
@@ -110,8 +109,8 @@ where
     lines.with_ansi(false).without_time().map_event_format(Prioritised)
 }
 
-/// Whether a file is the one that `DEVICE:INODE` names: a program whose standard error was put
-/// elsewhere inherits the variable all the same.
+/// Whether `file` is the stream with the ID `DEVICE:INODE`. The variable alone proves nothing,
+/// because a process whose stderr was redirected still inherits it.
 fn is_stream(named: &str, file: impl AsFd) -> bool {
     let Ok(stat) = nix::sys::stat::fstat(file) else { return false };
     named == format!("{}:{}", stat.st_dev, stat.st_ino)
@@ -137,7 +136,7 @@ where
     }
 }
 
-/// The number of syslog(3).
+/// The syslog(3) priority for `level`.
 fn priority(level: Level) -> u8 {
     match level {
         Level::ERROR => 3,

@@ -1,5 +1,5 @@
-//! The node's membership, for the calls that make it leave, or renew its certificates, and for the
-//! leader that it follows.
+//! Implements [`Membership`] for a real node: following the master, renewing certificates and
+//! leaving the cluster.
 
 use std::sync::Arc;
 
@@ -19,28 +19,29 @@ use crate::certificates::Certificates;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir, StateDirError};
 
-/// Leaves by moving the identity aside; the rest of the state follows when the daemon has stopped.
+/// A real node's membership. To leave, it moves the identity aside; the rest of the state is moved
+/// when the node has stopped.
 pub(crate) struct NodeMembership {
     pub(crate) state_dir: StateDir,
     pub(crate) cluster: ClusterUuid,
     pub(crate) leave: watch::Sender<bool>,
     pub(crate) certificates: Arc<Certificates>,
-    /// Who leads, as this node was told.
+    /// The master according to the last [`FollowMaster`] message.
     pub(crate) master: watch::Sender<NodeUuid>,
-    /// Whom not to obey, as this node was told.
+    /// The revocation list from the same message.
     pub(crate) distrust: watch::Sender<Distrust>,
-    /// What this run of the daemon has of the log.
+    /// Present if the node is a Raft member in this run.
     pub(crate) keyring: Option<Arc<Keyring>>,
-    /// Set when the daemon is to start anew, because the node is to hold the log, or no more.
+    /// Set when the node must restart because its Raft membership or its cluster has changed.
     pub(crate) change: watch::Sender<bool>,
     /// The token of the cluster that the node joins before it starts again.
     pub(crate) next_cluster: watch::Sender<Option<JoinToken>>,
-    /// One change at a time.
+    /// Serializes changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
 
 impl NodeMembership {
-    /// That of a daemon which starts. `leave` and `change` are as in the fields.
+    /// The node sets `leave` when it has left the cluster, and `change` when it must restart.
     pub(crate) fn new(
         (state_dir, file): (&StateDir, &NodeFile),
         certificates: Arc<Certificates>,
@@ -61,7 +62,7 @@ impl NodeMembership {
         }
     }
 
-    /// What it holds in this run.
+    /// The node's Raft membership and cluster key in this run, as reported to the master.
     fn held(&self) -> LogHeld {
         let keyring = self.keyring.as_ref();
         LogHeld {
@@ -79,7 +80,7 @@ impl NodeMembership {
         };
         let none = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
         let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(none)?;
-        // With a name that it cannot look up, the daemon would not start again.
+        // The daemon could not restart with an address that does not resolve.
         if file.address != own_address && tokio::net::lookup_host(&own_address).await.is_ok() {
             file.address = own_address;
             self.state_dir.save_node(&file).map_err(failed)?;
@@ -91,28 +92,29 @@ impl NodeMembership {
             file.distrust = distrust;
             self.state_dir.save_node(&file).map_err(failed)?;
             self.distrust.send_replace(file.distrust.clone());
-            // Whoever holds the log knows it from there, and may know more.
+            // A Raft member gets revocations from the log, which may be more recent.
             if self.keyring.is_none() {
                 self.certificates.refuse(&file.distrust.revoked);
             }
         }
         if file.distrust.revoked.contains_key(&file.node.into()) {
-            // As a candidate again it may be the next master, which others must obey. The master
-            // repeats its order until this node has the cluster key, which needs a new certificate.
+            // If this node is a candidate again, it may become the master and must be trusted. The
+            // master repeats its message until the node has the cluster key, which requires a new
+            // certificate.
             self.certificates.nudge.notify_one();
         }
         self.master.send_if_modified(|known| std::mem::replace(known, master) != master);
-        // The certificate of a node that was marked offline may say less than it is now.
+        // A node that was marked offline may still have a certificate for a lesser role.
         let is_certified = !hold_log || self.certificates.is_candidate();
         if file.holds_log == hold_log && is_certified {
             return Ok(self.held());
         }
-        // The certificate first: a holder that nobody accepts as one would be of no use.
+        // Get the certificate first: a member that its peers do not accept would be useless.
         let role = if hold_log { Role::Candidate } else { Role::Node };
         match self.certificates.certify_as(role).await {
             Ok(()) => {}
-            // Whoever holds the log no more may still follow somebody who does not lead now. Its
-            // certificate serves until it is renewed.
+            // A demoted node may still be following a former master. Its old certificate works
+            // until it is renewed.
             Err(fault) if !hold_log => {
                 tracing::warn!(fault = fault.one_line(), "the old certificate is kept for now");
             }

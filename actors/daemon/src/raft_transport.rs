@@ -1,4 +1,4 @@
-//! Carries the messages of the log between its holders, over the link.
+//! Sends Raft messages between the members over the link.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl RaftTransport for RaftCarrier {
     }
 }
 
-/// The receiving side: hands what comes to the log. Owns nothing; the log answers.
+/// The receiving side: passes requests to the store and returns its replies.
 struct RaftActor {
     store: Store,
 }
@@ -65,7 +65,7 @@ impl Handler<RaftRequest> for RaftActor {
         let store = self.store.clone();
         if let Sender::Peer(peer) = &ctx.delivery().from {
             if NodeUuid::from(peer.node) != message.from {
-                // Without an answer: nobody says it by mistake.
+                // No reply: this cannot happen by accident.
                 let from = message.from;
                 return tracing::warn!(
                     peer = %peer.node,
@@ -73,7 +73,7 @@ impl Handler<RaftRequest> for RaftActor {
                     "a node sent a request in another node's name"
                 );
             }
-            // A voter must be heard in any case: without it there may be no leader.
+            // Always accept a current member, because the quorum may depend on it.
             let state = store.snapshot();
             if is_revoked(&state.trust.revoked, peer) && !store.members().has(message.from) {
                 return reply.send(store.refusal("your certificate was revoked".to_owned()));
@@ -85,7 +85,7 @@ impl Handler<RaftRequest> for RaftActor {
     }
 }
 
-/// Makes the receiving side of this node.
+/// Spawns the actor that receives Raft requests.
 pub(crate) fn receive(system: &System, store: &Store) -> Result<(), DaemonError> {
     let store = store.clone();
     let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };

@@ -1,9 +1,9 @@
-//! What can be done with the state of a node whose daemon does not run (`gantry state`).
+//! Offline operations on the state of a stopped node (`gantry state`).
 //!
-//! Reading it, going on with it when a majority of the log's holders is gone, and making the first
-//! node of a cluster out of a saved one. The new log is made beside the old one and whole before it
-//! takes its place; a crash in between is finished by the next start. Deliberately absent: asking
-//! people, which the commands do.
+//! They read the state, recover from the loss of a majority of the Raft members, or create the
+//! first node of a cluster from an exported state. A new log is built next to the old one and
+//! replaces it only when it is complete; after a crash, the next start finishes the swap. The
+//! commands, not this module, ask the user for confirmation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,16 +31,16 @@ use crate::state_dir::{NodeFile, StateDir};
 /// Decodes a file that `gantry state export` has written.
 ///
 /// # Errors
-/// If it is damaged, or has a state level that this program does not know.
+/// [`DaemonError::Part`] if the file is damaged or has an unsupported state level.
 pub fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
     KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
 }
 
-/// How long nodes may take to say that the cluster has a master. Lower would miss one behind a slow
-/// line, higher is waited for when all are dead.
+/// How long a node may take to report that the cluster has a master. A lower value could miss one
+/// on a slow network. If all nodes are dead, the command waits this long.
 const MASTER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Largest document that is read: as much as a snapshot may have, and its first line.
+/// Maximum size of an exported state: the snapshot size limit plus the header line.
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024 + 4096;
 
 fn platform() -> Result<Platform, DaemonError> {
@@ -48,10 +48,12 @@ fn platform() -> Result<Platform, DaemonError> {
         .map_err(DaemonError::part("start the threads"))
 }
 
-/// The log of a stopped node.
+/// Reads the log of a stopped node.
 ///
 /// # Errors
-/// When there is none, its daemon runs, or it cannot be read.
+/// - [`DaemonError::NotANode`] or [`DaemonError::Input`] if there is no node or no log.
+/// - [`DaemonError::StateDir`] if the daemon is running.
+/// - [`DaemonError::Part`] if the log cannot be read.
 pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, KeptLog), DaemonError> {
     let _lock = lock(state_dir)?;
     read_locked(state_dir, &platform()?)
@@ -91,7 +93,7 @@ fn read_locked(
 /// Whether the node has the key that the secrets of the cluster are sealed with.
 ///
 /// # Errors
-/// When its file cannot be read.
+/// [`DaemonError::StateDir`] if the key file cannot be read.
 pub fn has_cluster_key(state_dir: &StateDir, state: &ClusterState) -> Result<bool, DaemonError> {
     let keys = state_dir.identity()?.load_cluster_keys();
     let keys = keys.map_err(|source| state_dir.identity_error(source))?;
@@ -101,7 +103,7 @@ pub fn has_cluster_key(state_dir: &StateDir, state: &ClusterState) -> Result<boo
 /// The last entry that a stopped node has acted on; `None` if its journal is missing or damaged.
 ///
 /// # Errors
-/// When the journal cannot be read for another reason.
+/// [`DaemonError::Part`] if the journal cannot be read for another reason.
 pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
     if !state_dir.has_journal() {
         return Ok(None);
@@ -113,12 +115,13 @@ pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonEr
     }
 }
 
-/// Makes a stopped node the only holder of a log that goes on with all that it has. Gives where the
-/// old log was put. A missing or damaged journal is replaced.
+/// Makes a stopped node the only member of a new log that continues from all its entries. Returns
+/// the path to which the old log was moved. A missing or damaged journal is replaced.
 ///
 /// # Errors
-/// When the log cannot be read, the new one cannot be made, the node lacks nothing, or the cluster
-/// has a master.
+/// - [`DaemonError::Input`] if there is nothing to recover or the cluster still has a master.
+/// - [`DaemonError::Part`] if the new log cannot be created.
+/// - The errors of [`read_log`].
 pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let _lock = lock(state_dir)?;
     let platform = platform()?;
@@ -151,22 +154,25 @@ pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     Ok(aside.unwrap_or_else(|| state_dir.path().to_owned()))
 }
 
-/// What a cluster that is made of a saved state begins with.
+/// Options for creating a cluster from an exported state.
 #[derive(Clone, Debug)]
 pub struct ImportOptions {
     pub file: PathBuf,
-    /// The file with the key that its secrets are sealed with.
+    /// The file with the key that the state's secrets are sealed with.
     pub cluster_key: PathBuf,
-    /// Which of its nodes this machine is.
+    /// The node in the exported state that this machine becomes.
     pub node_name: NodeName,
-    /// Where this node's daemon will listen, if that is another address than before.
+    /// Where the daemon will listen, if that differs from the exported address.
     pub address: Option<String>,
 }
 
-/// Makes the first node of a cluster out of a saved state. Gives the names of the other nodes, too.
+/// Creates the first node of a cluster from an exported state. Also returns the other nodes' names.
 ///
 /// # Errors
-/// When the directory belongs to a cluster, document and key do not fit, or the cluster lives.
+/// - [`DaemonError::Input`] if the directory belongs to a cluster, the node is not in the state, or
+///   the cluster still has a master.
+/// - [`DaemonError::Part`] if the state cannot be read or the key does not match it.
+/// - [`DaemonError::StateDir`] if the directory is in use or cannot be written.
 pub async fn import(
     state_dir: &StateDir,
     options: &ImportOptions,
@@ -227,7 +233,7 @@ pub async fn import(
     Ok((file, others))
 }
 
-/// Refuses to make a second master for nodes that have one: they would obey the new one.
+/// Fails if any node still has a master, because the nodes would switch to a second one.
 async fn check_is_dead(
     state_dir: &StateDir,
     state: &ClusterState,
@@ -273,7 +279,7 @@ fn find_node(state: &ClusterState, name: &NodeName) -> Result<Arc<Node>, DaemonE
     Err(DaemonError::Input(text))
 }
 
-/// The identities of the node and its operators, by the authority in the saved state.
+/// Issues the node and operator certificates with the CA in the exported state.
 fn certify(
     state_dir: &StateDir,
     state: &ClusterState,

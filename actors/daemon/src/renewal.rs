@@ -1,8 +1,7 @@
-//! When certificates are looked at, and when one is renewed.
+//! Schedules certificate checks and decides when a certificate is due for renewal.
 //!
-//! A daemon looks at its start, whenever the master's connection comes up (it may have missed a
-//! rotation), and from time to time. What looking means is [`Renewer`]'s; this module decides and
-//! waits. Deliberately absent: files, keys and messages.
+//! A daemon checks at its start, whenever the connection to the master comes up (it may have missed
+//! a rotation), and periodically. A [`Renewer`] does the actual work with files, keys and messages.
 
 use std::time::Duration;
 
@@ -14,46 +13,44 @@ use tokio::sync::{Notify, watch};
 
 use crate::assembly::becomes_true;
 
-/// How often a daemon looks although nothing has happened. Certificates live for a year and are due
-/// four months before their end, so days would do; lower asks the master for nothing, higher leaves
-/// fewer attempts where clocks jump or the master is away.
+/// Interval of the periodic check. Certificates are valid for a year and due four months before
+/// they expire, so days would do. A shorter interval adds needless requests; a longer one leaves
+/// fewer attempts if the clock jumps or the master is unreachable.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
-/// First pause after a look that failed, and after one that changed something, which is looked at
-/// again. Lower hammers a master that is just restarting.
+/// Initial delay before checking again after a failure or a change. A shorter one would hammer a
+/// master that is restarting.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Longest pause between attempts. Higher delays the return of a node that slept through a rotation
-/// and came back before the master; lower is noise in the log.
+/// Maximum delay between attempts. A longer one delays a node that missed a rotation and came back
+/// before the master; a shorter one adds noise to the log.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// How often a daemon checks whether its certificate has expired, as it can when the clock jumps.
 /// Higher keeps the node out of the cluster for longer.
 const EXPIRY_CHECK: Duration = Duration::from_secs(20);
 
-/// From this remaining life on, a certificate that cannot be renewed is warned about. It is due
-/// four months before its end: half of them have passed without success then.
+/// Failed renewals are logged as warnings once less than this remains of the certificate's
+/// lifetime. By then, half of the four-month renewal period has passed.
 pub(crate) const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
 
-/// Share of each wait that is random, in percent: a thousand nodes that were started together must
-/// not ask together for ever.
+/// The random share of each delay, so that nodes that started together do not stay in lockstep.
 const JITTER_PERCENT: u64 = 20;
 
-/// Whether a certificate is to be renewed, and why.
+/// Whether a certificate is due for renewal, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// It is good.
     No,
-    /// Two thirds of its life are over.
+    /// Two thirds of its lifetime have passed.
     Age,
-    /// It is not of the authority that signs now.
+    /// It was not issued by the current signing CA.
     Authority,
     /// The node was demoted, and is a master candidate again.
     Revoked,
 }
 
 impl Due {
-    /// Decides from what a certificate says of itself.
+    /// Decides from the certificate's lifetime and issuer. Never returns `Revoked`.
     pub(crate) fn of(
         lifetime: CertificateLifetime,
         is_of_signing_authority: bool,
@@ -67,25 +64,25 @@ impl Due {
     }
 }
 
-/// What a look has come to.
+/// The outcome of a certificate check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Looked {
-    /// All is well.
     Well,
-    /// Something was replaced; it should be looked at again.
+    /// A certificate or the CA bundle was replaced, so another check should follow.
     Changed,
 }
 
-/// Whose certificates are kept fresh.
+/// Checks and renews the certificates of a node.
 pub(crate) trait Renewer: Send + Sync {
-    /// Looks, and renews what is due.
+    /// Checks the certificates and renews those that are due.
     fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>>;
 
-    /// How long the node's own certificate still lives; zero when it does not.
+    /// The remaining lifetime of the node's own certificate; zero if it has expired.
     fn remaining(&self) -> Duration;
 }
 
-/// Looks for ever, at once for the first time; `nudge` asks for a look before its time.
+/// Checks immediately and then periodically, until `stop` is set. `check_now` triggers an early
+/// check.
 pub(crate) async fn keep_fresh(
     renewer: &dyn Renewer,
     platform: &Platform,
@@ -116,7 +113,7 @@ pub(crate) async fn keep_fresh(
         tokio::select! {
             biased;
             () = becomes_true(&mut stop) => return,
-            // What failed before may succeed now, or in a moment.
+            // The cause of the earlier failures may be gone, so reset the backoff.
             () = nudge.notified() => pause = RETRY_FIRST,
             () = platform.clock().sleep(jittered(wait, platform)) => {}
             () = expires(renewer, platform) => {}
@@ -124,7 +121,7 @@ pub(crate) async fn keep_fresh(
     }
 }
 
-/// Ends when a certificate that is valid now has expired.
+/// Waits until the node's certificate expires. Never returns if it has expired already.
 async fn expires(renewer: &dyn Renewer, platform: &Platform) {
     if renewer.remaining().is_zero() {
         return std::future::pending().await;
@@ -150,7 +147,7 @@ fn complain(fault: &Fault, remaining: Duration) {
     }
 }
 
-/// Between the wait and a fifth less.
+/// Shortens `wait` by a random amount of up to [`JITTER_PERCENT`].
 fn jittered(wait: Duration, platform: &Platform) -> Duration {
     let less = platform.random_u64() % (JITTER_PERCENT + 1);
     wait.mul_f64(1.0 - less as f64 / 100.0)

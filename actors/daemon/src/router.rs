@@ -1,4 +1,4 @@
-//! Where actors live, as this node knows it.
+//! Routes actor paths to nodes and determines the effective role of peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
@@ -12,22 +12,22 @@ use gantry_store::Store;
 use gantry_wire::{ActorPath, Role};
 use tokio::sync::{Notify, watch};
 
-/// Names in one message: enough to find one that is there.
+/// Maximum number of master candidates named in a message; enough to find one that is up.
 const DOORS_MAX: usize = 3;
 
-/// What a node knows of its cluster.
+/// The [`Router`] of a cluster node.
 pub(crate) struct ClusterRouter {
     this: NodeUuid,
-    /// The log, where this node holds it.
+    /// `None` unless this node is a Raft member.
     store: Option<Store>,
     master: RwLock<Option<NodeUuid>>,
-    /// What the master has said of others; only used without the log.
+    /// The revocation list from the master. Used only if there is no store.
     distrust: watch::Receiver<Distrust>,
-    /// Another node has become the master.
+    /// Notified when the master changes.
     moves: Arc<Notify>,
-    /// Says who is connected.
+    /// Used to check which nodes are connected.
     link: OnceLock<Weak<dyn Link>>,
-    /// The master to which there was a connection.
+    /// The last master that this node was connected to.
     reached: RwLock<Option<NodeUuid>>,
 }
 
@@ -45,12 +45,12 @@ impl ClusterRouter {
         Arc::new(Self { this, store, master, distrust, moves, link, reached })
     }
 
-    /// Sees through this link who is connected.
+    /// Sets the link. Later calls have no effect.
     pub(crate) fn look_through(&self, link: &Arc<dyn Link>) {
         let _looks_already = self.link.set(Arc::downgrade(link));
     }
 
-    /// Why no master can be asked, for people.
+    /// Explains to the user why no master is available.
     fn why_no_master(&self) -> String {
         let Some(store) = &self.store else { return "no connection to the master".to_owned() };
         let voters: BTreeSet<NodeUuid> = store.members().voters.into_iter().flatten().collect();
@@ -73,7 +73,7 @@ impl ClusterRouter {
         format!("no connection to {names}, and a majority of the {n_voters} voting nodes is needed")
     }
 
-    /// Another node leads, or nobody knows who.
+    /// Records the current master; `None` if it is unknown.
     pub(crate) fn set_master(&self, master: Option<NodeUuid>) {
         let mut known = self.master.write().unwrap_or_else(PoisonError::into_inner);
         let has_changed = std::mem::replace(&mut *known, master) != master;
@@ -83,8 +83,8 @@ impl ClusterRouter {
         }
     }
 
-    /// Where the master is. Others, who ask through this node, are told at once when the connection
-    /// to it was lost; what the node itself has to say waits for another one.
+    /// Locates the master. If the connection to it is lost, requests forwarded for a peer fail
+    /// immediately, while this node's own messages wait for a new connection.
     fn master(&self, from: Option<&Peer>) -> Location {
         let Some(master) = *self.master.read().unwrap_or_else(PoisonError::into_inner) else {
             return Location::Unknown(self.why_no_master());
@@ -92,7 +92,6 @@ impl ClusterRouter {
         let was_reached =
             *self.reached.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
         match self.sees(master) {
-            // A master connects to the holders of the log, so they need not dial it.
             false if (was_reached || self.store.is_some()) && from.is_some() => {
                 Location::Unknown(self.why_no_master())
             }
@@ -115,9 +114,8 @@ impl ClusterRouter {
     }
 
     fn instance(&self, path: &ActorPath, from: Option<&Peer>) -> Location {
-        // A holder of the log that sends it here knows what it does: the master, on behalf of a
-        // job (whose instance may not be in the configuration yet), or for a client. Any other
-        // node only passes on what it was asked.
+        // A Raft member has already routed the message, either as the master for a job (whose
+        // instance may not be in the configuration yet) or for a client. Other nodes only forward.
         if from.is_some_and(|peer| peer.role == Role::Candidate) {
             return Location::Here;
         }
@@ -134,13 +132,13 @@ impl ClusterRouter {
     }
 }
 
-/// Whether the certificate that a peer has shown was revoked.
+/// Whether the peer's certificate is revoked.
 pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) -> bool {
     let shown = peer.certificate;
     trust::is_revoked(revoked, HolderUuid(shown.holder), Revision(shown.revision))
 }
 
-/// What a peer is for a node that knows only what the master has told it.
+/// The effective role of a peer, on a node that has only the master's revocation list.
 fn standing_without_log(distrust: &Distrust, from: &Peer) -> Role {
     if is_revoked(&distrust.revoked, from) {
         return Role::Joiner;
@@ -149,26 +147,25 @@ fn standing_without_log(distrust: &Distrust, from: &Peer) -> Role {
     if is_witness && from.role == Role::Candidate { Role::Node } else { from.role }
 }
 
-/// Whether the master alone has such actors.
+/// Whether the actor at `path` runs only on the master.
 fn is_masters(path: &ActorPath) -> bool {
     matches!(path.kind(), "cluster" | "locks" | "job")
 }
 
 impl Router for ClusterRouter {
-    /// A master that is cut off does not know what the others have done since: nobody else is
-    /// answered from its state.
+    /// A master without its lease may be partitioned and stale, so it must not answer peers.
     fn refusal(&self, path: &ActorPath, _from: &Peer) -> Option<String> {
         let store = self.store.as_ref().filter(|_| is_masters(path))?;
         (!store.holds_lease()).then(|| self.why_no_master())
     }
 
-    /// For the master, a node is what the configuration says that it is now. Others may not know
-    /// yet who was added, but know whose certificates were revoked.
+    /// The master takes a node's role from the current configuration. Other nodes may not know a
+    /// newly added node yet, so they rely on revocations.
     fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
         let Some(store) = &self.store else {
             return standing_without_log(&self.distrust.borrow(), from);
         };
-        // The log checks this itself: a node with an outdated log learns of it from the answer.
+        // Raft checks the sender itself, and its reply tells a node that its log is outdated.
         if path.kind() == "raft" {
             return from.role;
         }
@@ -180,22 +177,23 @@ impl Router for ClusterRouter {
         }
         let is_master = is_masters(path) || store.holds_lease();
         match state.nodes.get(&node) {
-            // Removed, or never there.
+            // The node was removed or never existed.
             None if is_master || is_revoked => Role::Joiner,
             None => from.role,
             Some(known) if known.is_witness() => Role::Node,
             Some(known) if !known.is_to_hold_log() => {
-                // Until it has put the log away it may carry out a job, which needs nothing else.
+                // While it is still a Raft member it may be running a job, which never needs the
+                // `cluster` actor.
                 let acts = path.kind() != "cluster" && store.members().has(node);
                 if !acts && (is_revoked || is_master) { Role::Node } else { from.role }
             }
-            // A candidate again; its new certificate is on the way.
+            // The node was promoted again and has not received its new certificate yet.
             Some(_) if is_revoked => Role::Node,
             Some(_) => from.role,
         }
     }
 
-    /// The old node of an instance keeps its actor for a while. Only holders of the log know that.
+    /// An instance's former primary keeps its actor for a while. Only Raft members can detect this.
     fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
         path.kind() == "instance"
             && self.store.is_some()

@@ -1,7 +1,7 @@
-//! A running node: a daemon as a library.
+//! Runs a real node.
 //!
-//! It owns what a real node has and a simulated one has not: the state directory with its identity,
-//! threads, sockets, the end of the process. The wiring itself is [`Assembly`].
+//! This module adds to [`Assembly`] what a simulated node does not have: the state directory with
+//! the node's identity, threads, sockets and shutdown.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -34,27 +34,27 @@ use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
 use crate::{backends, log_end, logging};
 
-/// How long a destroyed cluster, or a node that was told to leave, goes on answering, so that the
-/// client which waits for the job hears its end.
+/// How long a node keeps answering after it has left or the cluster was destroyed, so that the
+/// client that waits for the job sees it finish.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How long a node that is to hold the log, or no more, goes on answering, so that the leader hears
-/// that it has understood. Lower and the leader guesses and asks again, higher delays the change.
+/// How long a node keeps answering before it restarts for a role change, so that its reply reaches
+/// the leader. With less, the leader has to ask again; more delays the change.
 const CHANGE_GRACE: Duration = Duration::from_millis(200);
 
-/// How long a holder without the cluster key waits before it asks again.
+/// Delay before a Raft member that lacks the cluster key requests it again.
 const KEY_AGAIN: Duration = Duration::from_secs(1);
 
-/// What a node is started with.
+/// Options for starting a node.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// Its state directory; must hold the identity of a node.
+    /// Must contain the identity of a node.
     pub state_dir: StateDir,
     /// Where to listen; the node's own address if not given.
     pub listen: Option<SocketAddr>,
-    /// Whose members may talk to it through its socket.
+    /// The groups whose members may use the local socket.
     pub groups: LocalGroups,
-    /// Where metrics are answered, if anywhere; an address of this machine alone.
+    /// Where to serve metrics, if at all. Anyone who can reach this address can read them.
     pub metrics: Option<SocketAddr>,
     /// For tests: kill this process at a point of a node call, as `instance.start:after-effect`, or
     /// of a commit, as `commit:3:before`.
@@ -62,7 +62,7 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// The node of a state directory, as it says itself where it listens.
+    /// Default options: the node listens at the address in its `node.json`.
     #[must_use]
     pub fn new(state_dir: StateDir) -> Self {
         let groups = LocalGroups::default();
@@ -70,14 +70,14 @@ impl NodeOptions {
     }
 }
 
-/// How a node's run ended.
+/// Why a node stopped running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// It was told to stop; it is still a node of its cluster.
     Stopped,
     /// It left its cluster, or the cluster was destroyed.
     Left,
-    /// It has another role or another cluster: start it again.
+    /// Its role or cluster has changed, and the caller must start it again.
     Changed,
 }
 
@@ -92,16 +92,16 @@ pub struct RunningNode {
     lock: FileLock,
 }
 
-/// What a node has when it answers.
+/// The parts of a node that exist once it is serving requests.
 struct Up {
     file: NodeFile,
-    /// Where it is reached.
+    /// The address at which the node is reachable.
     bound: SocketAddr,
     local: Option<LocalListener>,
     metrics: Option<MetricsServer>,
-    /// Set when the log has ended because of a fault.
+    /// Set when the log has stopped because of a bug.
     broken: watch::Receiver<bool>,
-    /// Ends the renewal of certificates.
+    /// Stops the certificate renewal tasks.
     keeping: watch::Sender<bool>,
 }
 
@@ -119,7 +119,7 @@ struct Begun {
 }
 
 impl Begun {
-    /// Opens the network and the local socket. Returns when the node answers.
+    /// Opens the network endpoint and the local socket. Returns when the node is serving requests.
     async fn connect(
         &self,
         assembly: &mut Assembly,
@@ -143,7 +143,7 @@ impl Begun {
         let cluster = &file.cluster_name;
         let listens = link.local_addr();
         tracing::info!(%node, %cluster, address = %bound, %listens, "node is up");
-        // The endpoint file promises answers, which need a master.
+        // Clients take the endpoint file as a sign of readiness, so wait for a master first.
         until_known(assembly).await;
         let groups = self.groups.clone();
         let local = local_access::listen(state_dir, &file, groups, assembly.system()).await?;
@@ -155,10 +155,13 @@ impl Begun {
 }
 
 impl RunningNode {
-    /// Starts the node of a state directory. Returns when it answers.
+    /// Starts the node and returns when it is serving requests.
     ///
     /// # Errors
-    /// When the directory holds no node, another daemon uses it, or a part cannot start.
+    /// - [`DaemonError::NotANode`] if the directory contains no node.
+    /// - [`DaemonError::StateDir`] if it is unusable or another daemon uses it.
+    /// - [`DaemonError::LogLost`] or [`DaemonError::JournalLost`] if the node has lost either.
+    /// - [`DaemonError::Part`] if a component cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
         let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
         let Some(file) = state_dir.load_node()? else {
@@ -205,7 +208,7 @@ impl RunningNode {
                 Ok(Self { state_dir, assembly, up, left, changed, next_cluster, lock })
             }
             Err(error) => {
-                // The next attempt needs the log and the address.
+                // Release the log and the address for the next attempt.
                 if let Err(also) = assembly.stop().await {
                     tracing::warn!(
                         error = %ErrorChain(&also),
@@ -217,36 +220,37 @@ impl RunningNode {
         }
     }
 
-    /// Who this node is.
+    /// The node's identity, from `node.json`.
     #[must_use]
     pub fn file(&self) -> &NodeFile {
         &self.up.file
     }
 
-    /// Where it listens.
+    /// The address at which the node is reachable.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.up.bound
     }
 
-    /// Where its metrics are answered, if anywhere.
+    /// The address of the metrics endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.up.metrics.as_ref().map(MetricsServer::address)
     }
 
-    /// Its actors, for an embedder that adds its own.
+    /// The actor system, for embedders that add their own actors.
     #[must_use]
     pub fn system(&self) -> &System {
         self.assembly.system()
     }
 
-    /// Runs until `stop` ends, the node has left its cluster, or has to be started again; then
-    /// stops it in order.
+    /// Runs until `stop` completes, the node leaves its cluster or it must restart, and then shuts
+    /// the node down cleanly.
     ///
     /// # Errors
-    /// When the log has ended because of a fault, or the directory of a node that left cannot be
-    /// cleared.
+    /// - [`DaemonError::LogEnded`] if the log has stopped because of a bug.
+    /// - [`DaemonError::Part`] if the log cannot be closed.
+    /// - [`DaemonError::StateDir`] if the state of a node that has left cannot be moved aside.
     pub async fn run(
         mut self,
         stop: impl Future<Output = ()> + Send,
@@ -258,7 +262,7 @@ impl RunningNode {
             () = becomes_true(&mut self.changed) => Ending::Changed,
             () = is_set(&mut self.up.broken) => {
                 let node = self.up.file.name.clone();
-                // Nobody knows what still works; guests go on without it.
+                // The node is in an unknown state. Guests keep running without it.
                 self.stop(Ending::Stopped).await?;
                 return Err(DaemonError::LogEnded { node });
             }
@@ -296,7 +300,7 @@ impl RunningNode {
     }
 }
 
-/// Another cluster may have the directory that the nodes of this one have shared.
+/// Removes the cluster's marker from the shared storage directory, so another cluster can use it.
 fn free_shared_directory(file: &NodeFile) {
     let directory = &file.shared_file_storage_dir;
     if let Err(error) = SharedMark::new(file.cluster).remove(directory.as_ref()) {
@@ -308,14 +312,14 @@ fn free_shared_directory(file: &NodeFile) {
     }
 }
 
-/// Ends when the flag is set, and only then.
+/// Waits until the flag is set. Unlike [`becomes_true`], never returns if the sender is dropped.
 async fn is_set(flag: &mut watch::Receiver<bool>) {
     if flag.wait_for(|set| *set).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// Waits a moment until it is known who leads, and until the leader knows of this node.
+/// Waits briefly until the leader is known and has accepted this node's report.
 async fn until_known(assembly: &Assembly) {
     if !assembly.settle().await {
         tracing::warn!("no master is known yet; commands will wait");
@@ -373,7 +377,8 @@ fn load_certificates(
     Ok(Certificates::new(dir, cluster, file.node.0, role, platform.clone()))
 }
 
-/// Renews certificates, and on a holder of the log follows what it says of authorities.
+/// Spawns the tasks that renew certificates and, on a Raft member, track the CAs and the cluster
+/// key. Setting the returned flag stops them.
 fn keep_certificates(
     certificates: &Arc<Certificates>,
     keyring: Option<Arc<Keyring>>,
@@ -399,7 +404,7 @@ fn keep_certificates(
     ends
 }
 
-/// What a holder of the log believes is what the log says, at once.
+/// Applies changes of the replicated trust settings as soon as they are committed.
 async fn follow_trust(
     certificates: Arc<Certificates>,
     store: Store,
@@ -434,7 +439,7 @@ async fn follow_trust(
     }
 }
 
-/// A holder of the log has the key that its secrets are sealed with, or asks for it.
+/// Fetches the cluster key whenever this Raft member lacks the current generation.
 async fn keep_key(
     certificates: Arc<Certificates>,
     keyring: Arc<Keyring>,
@@ -445,7 +450,7 @@ async fn keep_key(
     loop {
         revision.borrow_and_update();
         let present = store.snapshot().trust.key_generation;
-        // The leader makes keys, and has them before the log does. A witness gets none.
+        // The leader creates keys, so it has them before the log does. A witness gets no key.
         let leads = matches!(*store.leadership().borrow(), Leadership::Leader);
         let fetched = if leads || witness::is_witness(&store) {
             Ok(())
@@ -464,7 +469,7 @@ async fn keep_key(
     }
 }
 
-/// A holder of the log that was away may have missed a rotation, or this node has.
+/// Triggers a certificate check when a Raft member connects, in case a rotation was missed.
 async fn nudge_when_connected(
     mut events: broadcast::Receiver<PeerEvent>,
     certificates: Arc<Certificates>,
@@ -526,7 +531,7 @@ async fn start_link(
     Ok(link)
 }
 
-/// Where a node is reached that listens at all addresses of its machine.
+/// Returns `bound`, with a wildcard IP replaced by the node's own.
 async fn reached_at(bound: SocketAddr, file: &NodeFile) -> Result<SocketAddr, DaemonError> {
     if !bound.ip().is_unspecified() {
         return Ok(bound);
@@ -534,8 +539,8 @@ async fn reached_at(bound: SocketAddr, file: &NodeFile) -> Result<SocketAddr, Da
     Ok(SocketAddr::new(lookup(&file.address).await?.ip(), bound.port()))
 }
 
-/// Where to listen so that the master answers at its own address, too, which comes and goes. A node
-/// that others of its machine reach at a loopback address has that one alone.
+/// Returns the wildcard address, so that the master also answers at the floating master IP. A
+/// loopback address is kept, because it means that several nodes share the machine.
 fn any_of(own: SocketAddr) -> SocketAddr {
     match own.ip() {
         ip if ip.is_loopback() => own,
@@ -551,8 +556,8 @@ async fn lookup(address: &str) -> Result<SocketAddr, DaemonError> {
     addrs.next().ok_or_else(|| DaemonError::Input(format!("{address} has no address")))
 }
 
-/// That the node still has what it must not begin anew: its journal and, if it holds the log, that.
-/// One that has had neither open begins with none.
+/// Checks that the node has not lost its journal or, as a Raft member, its log. Either may be
+/// missing only if it has never been in use.
 fn check_memory(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError> {
     state_dir.finish_recovery()?;
     if file.journal_in_use && !state_dir.has_journal() {
@@ -566,7 +571,8 @@ fn check_memory(state_dir: &StateDir, file: &NodeFile) -> Result<(), DaemonError
     Err(DaemonError::LogLost { node: file.name.clone(), log: state_dir.log() })
 }
 
-/// Log and journal are open, and nobody has reached this node yet: from here on they are needed.
+/// Records that the log and the journal are in use and must exist from now on. Call this after
+/// opening them and before the node becomes reachable.
 fn memory_is_used(state_dir: &StateDir, file: NodeFile) -> Result<NodeFile, DaemonError> {
     let log_in_use = file.log_in_use || file.holds_log;
     let used = NodeFile { log_in_use, journal_in_use: true, ..file.clone() };
@@ -576,7 +582,7 @@ fn memory_is_used(state_dir: &StateDir, file: NodeFile) -> Result<NodeFile, Daem
     Ok(used)
 }
 
-/// The cluster's keys, on a holder of the log. A node that is none (any more) has no log either.
+/// Loads the keyring of a Raft member. On any other node, moves a leftover log aside.
 fn load_keys(
     state_dir: &StateDir,
     file: &NodeFile,

@@ -1,32 +1,31 @@
-//! What a service manager is told: that the daemon is ready, stops, and lives.
+//! Readiness, shutdown and watchdog notifications for systemd (`sd_notify`).
 //!
-//! The protocol is systemd's (`sd_notify`); without a manager in the environment nothing is told to
-//! anybody.
+//! They do nothing if the daemon does not run under a service manager.
 
 use std::time::Duration;
 
 use gantry_runtime::System;
 use sd_notify::NotifyState;
 
-/// The daemon answers.
+/// Reports that the daemon is serving requests.
 pub fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// The daemon ends.
+/// Reports that the daemon is stopping.
 pub fn stopping() {
     tell(&[NotifyState::Stopping, NotifyState::Status("stopping; guests keep running")]);
 }
 
-/// The daemon ends after the guests, which may take so long.
+/// Extends the stop timeout by `time` while the daemon shuts guests down.
 pub fn stopping_for(time: Duration, n_guests: usize) {
     let status = format!("shutting down {n_guests} guests with the machine");
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
     tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(&status)]);
 }
 
-/// Says that the daemon lives, as often as the manager wants to hear it, from the thread of the
-/// control actors: while that does nothing, nothing is said.
+/// Starts sending watchdog heartbeats if the service manager expects them. They are sent from the
+/// control actors' thread, so they stop if that thread hangs.
 pub fn keep_alive(system: &System) {
     let Some(patience) = sd_notify::watchdog_enabled() else { return };
     let clock = system.platform().clock().clone();

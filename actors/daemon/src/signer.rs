@@ -1,8 +1,8 @@
-//! The cluster's keys, on a full candidate.
+//! The keyring of a master candidate.
 //!
-//! It owns the cluster key (a file of the state directory, mode 0600) and uses it to open what the
-//! replicated log carries sealed: the key of the authority. Called by the master while it leads.
-//! Deliberately absent: when anything is sealed, signed or handed over, which the master decides.
+//! The keyring owns the cluster key, a file with mode 0600 in the state directory. It uses the key
+//! to open the sealed secrets in the replicated log, such as the CA's private key. The master
+//! decides when something is sealed, signed or sent to another node.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -21,20 +21,20 @@ use gantry_runtime::Platform;
 use gantry_wire::Role;
 use uuid::Uuid;
 
-/// The keys of one candidate.
+/// The cluster keys of one master candidate.
 pub struct Keyring {
     cluster: LinkCluster,
     dir: IdentityDir,
     platform: Platform,
-    /// By generation: the present one, and the next while it is not in the log yet.
+    /// By generation: the current key, and the next one while a rotation is not committed yet.
     keys: Mutex<BTreeMap<u64, ClusterKey>>,
 }
 
 impl Keyring {
-    /// The keys in a directory of identities.
+    /// Loads the cluster keys from `dir`.
     ///
     /// # Errors
-    /// When their file cannot be read.
+    /// `IdentityError` if the key file cannot be read.
     pub fn open(
         cluster: LinkCluster,
         dir: IdentityDir,
@@ -44,18 +44,18 @@ impl Keyring {
         Ok(Self { cluster, dir, platform, keys })
     }
 
-    /// The newest cluster key that is here.
+    /// The generation of the newest stored cluster key.
     #[must_use]
     pub fn newest(&self) -> Option<KeyGeneration> {
         let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.keys().next_back().copied().map(KeyGeneration)
     }
 
-    /// Keeps a cluster key that the leader has handed over, durably, in the place of older ones: it
-    /// is the one that the log is sealed with.
+    /// Durably stores a cluster key received from the leader. Drops older keys, because the log's
+    /// secrets are now sealed with this one.
     ///
     /// # Errors
-    /// When it is no key, or the disk refuses.
+    /// [`SignError`] if the key is malformed or cannot be written.
     pub fn accept_key(&self, handed: &ClusterKeyHanded) -> Result<(), SignError> {
         let key = ClusterKey::from_bytes(&handed.key).map_err(|error| refused(&error))?;
         self.keep(|keys| {
@@ -82,9 +82,8 @@ impl Keyring {
         })
     }
 
-    /// The key of a generation that nobody has used yet; made and stored if there is none. It must
-    /// be the same however often it is asked for, because an entry that seals with it may still be
-    /// on its way into the log.
+    /// Returns the key of a future generation, and creates and stores it on first use. Repeated
+    /// calls must return the same key, because an entry sealed with it may still be committed.
     fn key_to_come(&self, generation: KeyGeneration) -> Result<ClusterKey, SignError> {
         let mut bytes = [0; gantry_link::identity::CLUSTER_KEY_BYTES];
         self.platform.fill_random(&mut bytes);
@@ -119,7 +118,7 @@ impl Keyring {
             .map_err(|error| SignError { reason: format!("secret {name}: {error}") })
     }
 
-    /// Binds a sealed secret to its cluster, its name and its key.
+    /// The AEAD associated data, which binds a secret to its cluster, key generation and name.
     fn place(&self, generation: KeyGeneration, name: &SecretName) -> Vec<u8> {
         format!("gantry/{}/{generation}/{name}", self.cluster).into_bytes()
     }
@@ -173,7 +172,7 @@ impl CertificateSigner for Keyring {
     }
 
     fn settled(&self, state: &ClusterState) -> Result<(), SignError> {
-        // What cannot be opened again must not be the only copy.
+        // Verify that the sealed copies can be opened before deleting any other copy.
         for name in state.secrets.keys() {
             self.open_secret(state, name)?;
         }
@@ -197,7 +196,7 @@ impl CertificateSigner for Keyring {
         if replaces_another && !record.cross_certificate.is_empty() {
             let cross = Trust::from_pem(self.cluster, &record.cross_certificate);
             let cross = cross.map_err(|error| refused(&error))?.authorities;
-            // Before the authority's own, which is the last by convention.
+            // Insert it before the CA's own certificate, which comes last by convention.
             let at = chain.len().saturating_sub(1);
             chain.splice(at..at, cross.iter().map(|der| der.to_vec()));
         }

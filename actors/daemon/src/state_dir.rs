@@ -1,24 +1,24 @@
-//! The state directory of a node: everything that a daemon keeps, in one place.
+//! The state directory, in which a daemon stores all of its files.
 //!
 //! ```text
-//! node.json        who this node is, where it listens, who the master was last
+//! node.json        the node's identity and address, and the last known master
 //! trust.pem, node.pem, admin.pem, reader.pem, endpoint.keys    (gantry_link::identity)
-//! cluster.key      on full candidates: opens the secrets in the log
-//! authority.pem    on the first node, until its first reign has sealed it into the log
+//! cluster.key      on master candidates, except witnesses: opens the secrets in the log
+//! authority.pem    the CA, on the first node until the master has sealed it into the log
 //! endpoint         where the daemon listens; read by commands
 //! socket/          the socket for commands on this machine
 //! lock             held by the daemon while it runs
 //! serving          locked while commands should wait for the socket
-//! log/             the replicated log, on holders of it
-//! log-*            logs that were put aside: of a node that held it once, or before a recovery
+//! log/             the replicated log, on Raft members
+//! log-*            old logs, moved aside after a demotion or by a recovery
 //! agent.redb       the intent journal
-//! file-storage-paths   where image files may be made; written by the node's administrator
+//! file-storage-paths   where image files may be created; written by the node's administrator
 //! image-paths      where images and kernels of guests may be, if not in the usual directories
 //! guest-programs   which programs may run guests (kvm_path), if not only the usual ones; written
 //!                  by the node's administrator
-//! commands.log     which commands were run on this machine, with commands.log.1 before it
-//! run/             guests of the node; kept short: paths of sockets are limited
-//! fake/            the world of the fake hypervisor and storage
+//! commands.log     the commands run on this machine; rotated to commands.log.1
+//! run/             runtime files of guests; short because socket paths are limited in length
+//! fake/            the state of the fake hypervisor and storage
 //! ```
 
 use std::collections::BTreeMap;
@@ -35,19 +35,19 @@ use gantry_store::disk::OUTDATED_FILE;
 use gantry_wire::Role;
 use serde::{Deserialize, Serialize};
 
-/// The newest form of `node.json` that this program knows.
+/// The newest format of `node.json` that this program supports.
 const NODE_FILE_VERSION: u32 = 1;
 
 /// The file of the log in its directory.
 const LOG_FILE: &str = "raft.redb";
 
-/// These lists stay when the node leaves its cluster.
+/// These allowlists are kept when the node leaves its cluster.
 const ADMINISTRATORS_FILES: [&str; 3] = ["file-storage-paths", "guest-programs", "image-paths"];
 
-/// The whole log of a recovery, until it is in the place of the old one.
+/// The complete new log of a recovery, until it replaces the old one.
 const RECOVERED_LOG: &str = "log.recovered";
 
-/// What is wrong with a state directory.
+/// An error in accessing a state directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StateDirError {
     /// A file cannot be read or written.
@@ -58,15 +58,14 @@ pub enum StateDirError {
         #[source]
         source: std::io::Error,
     },
-    /// `node.json` is not what it should be.
+    /// `node.json` is malformed.
     #[error("{} is damaged", path.display())]
     Damaged {
         path: PathBuf,
-        /// What the decoder said.
         #[source]
         source: serde_json::Error,
     },
-    /// Log or journal of a node that has lost its `node.json`.
+    /// A log or journal exists, but `node.json` does not.
     #[error(
         "{} belongs to a cluster, but node.json is missing beside it. Restore node.json from a \
          backup, or move the other files away if you do not need them",
@@ -76,10 +75,10 @@ pub enum StateDirError {
     /// Written by a newer program.
     #[error("{} has format {version}, this program reads {NODE_FILE_VERSION}", path.display())]
     TooNew { path: PathBuf, version: u32 },
-    /// Another daemon runs there.
+    /// Another process holds the directory's lock.
     #[error("another daemon uses {}", path.display())]
     InUse { path: PathBuf },
-    /// Others could lose it.
+    /// The shared storage directory is inside the state directory, so other nodes could lose it.
     #[error(
         "shared file storage directory {} is inside the state directory {}, which is moved aside \
          when the node leaves: choose one outside",
@@ -96,10 +95,10 @@ pub enum StateDirError {
     },
 }
 
-/// Who a node is.
+/// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFile {
-    /// Form of this file.
+    /// The format version.
     pub version: u32,
     pub cluster: ClusterUuid,
     pub cluster_name: ClusterName,
@@ -111,24 +110,24 @@ pub struct NodeFile {
     pub file_storage_dir: String,
     /// Directory of `sharedfile` disks; empty if there is none.
     pub shared_file_storage_dir: String,
-    /// Whether it holds the log.
+    /// Whether the node is a Raft member.
     pub holds_log: bool,
-    /// Whether it has had that log open while others could reach it. From then on it may have given
-    /// its vote, and without its log it must not vote again. Outside of the log's directory, so
-    /// that it is still there when that is gone.
+    /// Whether the log has been open while the node was reachable. The node may have voted since
+    /// then, so it must not vote again without that log. The flag is stored outside the log
+    /// directory to survive its loss.
     pub log_in_use: bool,
-    /// Whether it has had its journal open, which from then on says what it has done.
+    /// Whether the journal has been opened, and so may record actions that must not be repeated.
     pub journal_in_use: bool,
     /// The master when this was written.
     pub master: NodeUuid,
     /// Where the master listens.
     pub master_address: String,
-    /// Whom this node must not obey, as the master has told it.
+    /// The revocation list last received from the master.
     pub distrust: Distrust,
 }
 
 impl NodeFile {
-    /// The form that is written.
+    /// The format version that this program writes.
     pub const VERSION: u32 = NODE_FILE_VERSION;
 }
 
@@ -136,7 +135,7 @@ impl NodeFile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateDir(PathBuf);
 
-/// What every form of `node.json` has.
+/// The field that all formats of `node.json` share.
 #[derive(serde::Deserialize)]
 struct Form {
     version: u32,
@@ -149,7 +148,6 @@ impl StateDir {
         Self(path.into())
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
@@ -161,11 +159,11 @@ impl StateDir {
         self.0.join("log")
     }
 
-    /// That a directory which other nodes use too is not in this one, which goes aside when the
-    /// node leaves its cluster.
+    /// Checks that the `shared` storage directory is outside the state directory, whose contents
+    /// are moved aside when the node leaves its cluster.
     ///
     /// # Errors
-    /// When it is.
+    /// [`StateDirError::NotShared`] if it is inside.
     pub fn check_outside(&self, shared: &str) -> Result<(), StateDirError> {
         if shared.is_empty() || !Path::new(shared).starts_with(&self.0) {
             return Ok(());
@@ -173,23 +171,23 @@ impl StateDir {
         Err(StateDirError::NotShared { path: shared.into(), state_dir: self.0.clone() })
     }
 
-    /// Directory of guests.
+    /// Directory of the guests' runtime files.
     #[must_use]
     pub fn run(&self) -> PathBuf {
         self.0.join("run")
     }
 
-    /// The list of directories where image files may be made.
+    /// The file that lists the directories in which image files may be created.
     #[must_use]
     pub fn storage_paths(&self) -> PathBuf {
         self.0.join("file-storage-paths")
     }
 
-    /// Adds the directories of the cluster to that list, for a node that joins or founds it. What
-    /// the node's administrator has written there stays.
+    /// Adds the cluster's storage directories to that list when the node creates or joins a
+    /// cluster. Existing entries are kept.
     ///
     /// # Errors
-    /// When it cannot be read or written.
+    /// [`StateDirError::File`] if the list cannot be read or written.
     pub fn write_storage_paths(&self, file: &NodeFile) -> Result<(), StateDirError> {
         let path = self.storage_paths();
         let written = match std::fs::read_to_string(&path) {
@@ -201,7 +199,7 @@ impl StateDir {
         durable::write(&path, text.as_bytes()).map_err(|source| self.failed("write", &path, source))
     }
 
-    /// Directory of the fake world.
+    /// Directory of the fake hypervisor and storage.
     #[must_use]
     pub fn fake(&self) -> PathBuf {
         self.0.join("fake")
@@ -213,11 +211,11 @@ impl StateDir {
         self.0.join(gantry_client::SOCKET_FILE)
     }
 
-    /// Makes the directory of the socket. If others than the owner may talk to the daemon, they may
-    /// pass through this one, too; everything else in it is closed to them.
+    /// Creates the socket's directory. With `is_shared`, other users may traverse the state
+    /// directory to reach the socket, but cannot access anything else in it.
     ///
     /// # Errors
-    /// When it cannot be made, or permissions cannot be set.
+    /// [`StateDirError::File`] if it cannot be created or permissions cannot be set.
     pub fn open_socket_dir(&self, is_shared: bool) -> Result<(), StateDirError> {
         use std::os::unix::fs::PermissionsExt;
         let set = |path: &Path, mode| {
@@ -253,10 +251,10 @@ impl StateDir {
         names.collect()
     }
 
-    /// Makes the directory, mode 0700.
+    /// Creates the directory with mode 0700.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// [`StateDirError::File`] if it cannot be created.
     pub fn create(&self) -> Result<(), StateDirError> {
         use std::os::unix::fs::DirBuilderExt;
         let mut builder = std::fs::DirBuilder::new();
@@ -267,24 +265,24 @@ impl StateDir {
             .map_err(|source| self.failed("create", &self.0, source))
     }
 
-    /// Keys and certificates.
+    /// Opens the node's keys and certificates.
     ///
     /// # Errors
-    /// When the directory cannot be used.
+    /// [`StateDirError::Identity`] if the directory is unusable.
     pub fn identity(&self) -> Result<IdentityDir, StateDirError> {
         IdentityDir::open(&self.0).map_err(|source| self.identity_error(source))
     }
 
-    /// Says which directory an identity error is about.
+    /// Adds this directory's path to an identity error.
     #[must_use]
     pub fn identity_error(&self, source: IdentityError) -> StateDirError {
         StateDirError::Identity { path: self.0.clone(), source }
     }
 
-    /// Who this node is; `None` while it belongs to no cluster.
+    /// Reads `node.json`; `None` if the directory belongs to no cluster.
     ///
     /// # Errors
-    /// When the file is there and cannot be understood.
+    /// [`StateDirError::File`], [`StateDirError::Damaged`] or [`StateDirError::TooNew`].
     pub fn load_node(&self) -> Result<Option<NodeFile>, StateDirError> {
         let path = self.node_file();
         let bytes = durable::read(&path).map_err(|source| self.failed("read", &path, source))?;
@@ -297,11 +295,10 @@ impl StateDir {
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Writes who this node is. The last thing that initialising and joining do: a node whose file
-    /// is there is whole.
+    /// Writes `node.json`. `init` and `join` do this last, so the file marks a complete node.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// [`StateDirError::File`] if it cannot be written.
     pub fn save_node(&self, file: &NodeFile) -> Result<(), StateDirError> {
         let path = self.node_file();
         let bytes = serde_json::to_vec_pretty(file)
@@ -309,20 +306,20 @@ impl StateDir {
         durable::write(&path, &bytes).map_err(|source| self.failed("write", &path, source))
     }
 
-    /// Writes where the daemon listens.
+    /// Writes the daemon's address to the endpoint file.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// [`StateDirError::File`] if it cannot be written.
     pub fn save_endpoint(&self, address: &str) -> Result<(), StateDirError> {
         let path = self.0.join(gantry_client::ENDPOINT_FILE);
         durable::write(&path, format!("{address}\n").as_bytes())
             .map_err(|source| self.failed("write", &path, source))
     }
 
-    /// Keeps another daemon out for as long as the lock lives.
+    /// Locks the directory against other daemons until the returned lock is dropped.
     ///
     /// # Errors
-    /// When another daemon has it.
+    /// [`StateDirError::InUse`] if another process holds the lock.
     pub fn lock(&self) -> Result<durable::FileLock, StateDirError> {
         let path = self.0.join("lock");
         durable::FileLock::try_acquire(&path)
@@ -330,11 +327,10 @@ impl StateDir {
             .ok_or_else(|| StateDirError::InUse { path: self.0.clone() })
     }
 
-    /// Moves `node.json` aside: from then on the directory belongs to no cluster. Done again, it
-    /// changes nothing.
+    /// Moves `node.json` aside, so that the directory belongs to no cluster. Idempotent.
     ///
     /// # Errors
-    /// When it cannot be moved.
+    /// [`StateDirError::File`] if it cannot be moved.
     pub fn forget_node(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
         let from = self.node_file();
         let aside = self.aside(cluster)?;
@@ -345,18 +341,18 @@ impl StateDir {
             .map_err(|source| self.failed("move aside", &from, source))
     }
 
-    /// Removes every key of the cluster that the node leaves.
+    /// Removes all keys when the node leaves its cluster.
     ///
     /// # Errors
-    /// When one cannot be removed.
+    /// [`StateDirError::Identity`] if a key cannot be removed.
     pub fn destroy_keys(&self) -> Result<(), StateDirError> {
         self.identity()?.destroy_keys().map_err(|error| self.identity_error(error))
     }
 
-    /// Destroys the keys of a node whose daemon has died while it left its cluster.
+    /// Destroys the keys of a node whose daemon crashed while it was leaving its cluster.
     ///
     /// # Errors
-    /// When one cannot be removed.
+    /// [`StateDirError::Identity`] if a key cannot be removed.
     pub fn end_leaving(&self) -> Result<(), StateDirError> {
         let has_left = |name: &String| name.starts_with("left-");
         if !self.0.exists() || !self.entries()?.iter().any(has_left) {
@@ -376,12 +372,12 @@ impl StateDir {
         Ok(aside)
     }
 
-    /// Forgets the cluster: the identity and the log are moved aside under the cluster's id, so
-    /// that a mistake can be taken back by hand, and a new cluster can begin here. They take the
-    /// place of what the node left there when it left the same cluster before.
+    /// Moves the identity, log and other cluster state to `left-<cluster>` and returns that path.
+    /// A new cluster can then start here, and a mistake can be undone by hand. Replaces what an
+    /// earlier departure from the same cluster left there.
     ///
     /// # Errors
-    /// When a file cannot be moved.
+    /// [`StateDirError::File`] if a file cannot be moved.
     pub fn retire(&self, cluster: ClusterUuid) -> Result<PathBuf, StateDirError> {
         self.forget_node(cluster)?;
         let aside = self.aside(cluster)?;
@@ -406,11 +402,11 @@ impl StateDir {
         Ok(aside)
     }
 
-    /// Puts the log of a node aside that holds it no more, in the place of one that was put aside
-    /// before, and removes its cluster keys. Nothing happens where there is none.
+    /// Moves the log of a former Raft member aside, replacing an earlier copy, and removes the
+    /// cluster keys and the admin certificate. Does nothing if there is no log.
     ///
     /// # Errors
-    /// When a file cannot be moved or removed.
+    /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be moved or removed.
     pub fn put_log_away(&self) -> Result<(), StateDirError> {
         let log = self.log();
         let aside = self.0.join("log-of-before");
@@ -422,16 +418,16 @@ impl StateDir {
                 .map_err(|source| self.failed("remove", &aside, source))?;
         }
         let identity = self.identity()?;
-        // Root of a node that is no candidate is no administrator of the cluster.
+        // Root may administer the cluster only on master candidates.
         identity.remove_credentials(Role::Admin).map_err(|error| self.identity_error(error))?;
         durable::rename(&log, &aside).map_err(|source| self.failed("move aside", &log, source))?;
         identity.save_cluster_keys(&BTreeMap::new()).map_err(|error| self.identity_error(error))
     }
 
-    /// Puts the log aside if the cluster was recovered without it.
+    /// Moves the log aside if the cluster was recovered without it. Returns the updated `file`.
     ///
     /// # Errors
-    /// When a file cannot be changed.
+    /// [`StateDirError::File`] or [`StateDirError::Identity`] if a file cannot be changed.
     pub fn without_outdated_log(&self, file: NodeFile) -> Result<NodeFile, StateDirError> {
         if !self.log().join(OUTDATED_FILE).exists() {
             return Ok(file);
@@ -448,11 +444,11 @@ impl StateDir {
         self.0.join(gantry_node::JOURNAL_FILE)
     }
 
-    /// Removes a journal that was emptied or is damaged, so that a node which comes again gets a
-    /// new one. One that cannot be opened for another reason stays.
+    /// Removes an empty or damaged journal, so that a rejoining node gets a new one. A journal that
+    /// cannot be opened for another reason is kept.
     ///
     /// # Errors
-    /// When it cannot be removed.
+    /// [`StateDirError::File`] if it cannot be removed.
     pub fn remove_useless_journal(&self) -> Result<(), StateDirError> {
         let journal = self.journal();
         let is_damaged = || Journal::open(&journal).is_err_and(|error| error.is_damage());
@@ -462,10 +458,11 @@ impl StateDir {
         durable::remove(&journal).map_err(|source| self.failed("remove", &journal, source))
     }
 
-    /// Moves the journal aside: its reigns and job numbers mean nothing in another cluster.
+    /// Moves the journal aside, because its master terms and job IDs are invalid in another
+    /// cluster.
     ///
     /// # Errors
-    /// When it cannot be moved.
+    /// [`StateDirError::File`] if it cannot be moved.
     pub fn put_journal_away(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
         let from = self.journal();
         let to = self.aside(cluster)?.join(gantry_node::JOURNAL_FILE);
@@ -475,7 +472,7 @@ impl StateDir {
         durable::rename(&from, &to).map_err(|source| self.failed("move aside", &from, source))
     }
 
-    /// Whether there is a journal. It gets its name when it is made, so that none is empty.
+    /// Whether there is a journal. A new one is renamed into place, so a valid one is never empty.
     #[must_use]
     pub fn has_journal(&self) -> bool {
         std::fs::metadata(self.journal()).is_ok_and(|file| file.len() > 0)
@@ -487,33 +484,33 @@ impl StateDir {
         self.log().join(LOG_FILE).exists()
     }
 
-    /// That a directory without a node has no log either, which a new cluster would replace.
+    /// Checks that a directory without `node.json` has no log that a new cluster would overwrite.
     ///
     /// # Errors
-    /// When it has one.
+    /// [`StateDirError::Orphaned`] if there is a log.
     pub fn check_no_log(&self) -> Result<(), StateDirError> {
         if self.has_log() { Err(StateDirError::Orphaned { path: self.log() }) } else { Ok(()) }
     }
 
-    /// The first log of a new cluster is whole.
+    /// Moves the completed first log of a new cluster from the staging directory into place.
     ///
     /// # Errors
-    /// When it cannot be renamed.
+    /// [`StateDirError::File`] if it cannot be renamed.
     pub fn first_log_is_made(&self) -> Result<(), StateDirError> {
         let made = self.log_in_making();
         durable::rename(&made, &self.log()).map_err(|source| self.failed("rename", &made, source))
     }
 
-    /// Where the log of a recovery is made, and the first one of a cluster.
+    /// The staging directory in which a recovery or a new cluster builds its log.
     #[must_use]
     pub fn log_in_making(&self) -> PathBuf {
         self.0.join("log.new")
     }
 
-    /// Removes what is left there by an attempt that did not come to its end.
+    /// Removes what an interrupted attempt has left in the staging directory.
     ///
     /// # Errors
-    /// When it cannot be removed.
+    /// [`StateDirError::File`] if it cannot be removed.
     pub fn clear_log_in_making(&self) -> Result<(), StateDirError> {
         let path = self.log_in_making();
         match std::fs::remove_dir_all(&path) {
@@ -524,22 +521,22 @@ impl StateDir {
         }
     }
 
-    /// The log of a recovery is whole: from here on it takes the place of the old one, whatever
-    /// happens.
+    /// Marks the staged log of a recovery as complete. From now on it will replace the old log,
+    /// even after a crash.
     ///
     /// # Errors
-    /// When it cannot be renamed.
+    /// [`StateDirError::File`] if it cannot be renamed.
     pub fn log_is_made(&self) -> Result<(), StateDirError> {
         let made = self.log_in_making();
         let whole = self.0.join(RECOVERED_LOG);
         durable::rename(&made, &whole).map_err(|source| self.failed("rename", &made, source))
     }
 
-    /// Puts the log of a recovery in the place of the old one, if there is one; gives where the old
-    /// one is. Done again after a crash it ends what was begun.
+    /// Replaces the old log with a recovered one, if there is one, and returns the old log's new
+    /// path. Can be repeated after a crash.
     ///
     /// # Errors
-    /// When a directory cannot be moved.
+    /// [`StateDirError::File`] if a directory cannot be moved.
     pub fn finish_recovery(&self) -> Result<Option<PathBuf>, StateDirError> {
         let recovered = self.0.join(RECOVERED_LOG);
         let log = self.log();
@@ -558,7 +555,7 @@ impl StateDir {
         Ok(Some(aside))
     }
 
-    /// Whether it is that of a node.
+    /// Whether `node.json` exists.
     #[must_use]
     pub fn has_node(&self) -> bool {
         self.node_file().exists()

@@ -1,4 +1,4 @@
-//! The examples do what they say.
+//! Runs the examples and checks their results.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn a_node_runs_in_another_program_and_clients_talk_to_it() {
     let seen = embedded_node::run(place.path()).await.expect("runs");
     assert_eq!(seen, "web1.example running");
 
-    // The same state directory again, for the other example.
+    // Reuse the state directory for the client example.
     let state_dir = StateDir::new(place.path().join("state"));
     let listen = Some("127.0.0.1:0".parse().expect("an address"));
     let options = NodeOptions { listen, ..NodeOptions::new(state_dir.clone()) };
@@ -27,7 +27,7 @@ async fn a_node_runs_in_another_program_and_clients_talk_to_it() {
     let expected = ["job 2: success", "job 3: success", "node \"node1.example\", master: true"];
     assert_eq!(lines, expected);
 
-    // The views that the examples do not use fit the master's columns too.
+    // Check that the views that the examples do not use also match the master's columns.
     let config = ClientConfig::discover(state_dir.path(), None).await.expect("is there");
     let client = Client::connect(config).await.expect("connects");
     assert_eq!(client.list::<InstanceStatusView>(&[]).await.expect("fits").len(), 1);

@@ -1,6 +1,6 @@
-//! How long jobs waited for locks, as a histogram of Prometheus.
+//! Lock wait times as a Prometheus histogram.
 //!
-//! The library's own one counts by itself; here the master has counted.
+//! The library's histogram counts observations itself, but the master has already counted them.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 
 use super::page::gauge;
 
-/// Adds what was counted since the daemon was started, and what is now.
+/// Registers the wait times since the daemon started and the current lock counts.
 pub(super) fn add(seen: &LockWaitsSeen, registry: &mut Registry) {
     let histogram = WaitHistogram(seen.clone());
     let help = "Time that jobs waited for locks while this node was the master";

@@ -1,7 +1,7 @@
-//! What the daemon measures, for Prometheus, on an address of this machine.
+//! The daemon's Prometheus metrics endpoint.
 //!
-//! Nothing is collected ahead: each question looks at what there is, on a blocking pool. There
-//! is no authentication: anyone who reaches the address gets an answer.
+//! Metrics are collected for each request, on a blocking pool. There is no authentication: anyone
+//! who can reach the address can read them.
 
 mod lock_waits;
 mod page;
@@ -14,7 +14,7 @@ use gantry_runtime::System;
 use gantry_store::Store;
 pub(crate) use server::MetricsServer;
 
-/// What is looked at.
+/// The sources that metrics are collected from.
 #[derive(Clone)]
 pub(crate) struct Sources {
     pub(crate) system: System,

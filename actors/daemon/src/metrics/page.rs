@@ -1,4 +1,4 @@
-//! The page of numbers.
+//! Collects the metrics and renders the `/metrics` page.
 
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -38,14 +38,14 @@ struct OfPeer {
     role: String,
 }
 
-/// Prometheus keeps the label `instance` for the address that it has scraped.
+/// Has no `instance` label, because Prometheus reserves that for the scraped address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfInstance {
     name: String,
     node: String,
 }
 
-/// All numbers, in the text form that Prometheus reads.
+/// Renders all metrics in the OpenMetrics text format.
 pub(super) fn page(sources: &Sources) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("gantry");
     let about = Info::new(vec![
@@ -70,7 +70,7 @@ pub(super) fn gauge(registry: &mut Registry, (name, help): (&str, &str), value: 
 }
 
 fn add_process(registry: &mut Registry) {
-    // A number that cannot be had is left out.
+    // Omit the metric if it cannot be read.
     if let Ok(bytes) = own_memory_bytes() {
         gauge(registry, ("memory_bytes", "Resident memory of the daemon"), bytes);
     }
@@ -79,7 +79,7 @@ fn add_process(registry: &mut Registry) {
 fn add_actors(sources: &Sources, registry: &mut Registry) {
     let actors = Family::<OfKind, Gauge>::default();
     let waiting = Family::<OfKind, Gauge>::default();
-    // Not counters: the sums fall when an actor ends.
+    // Gauges rather than counters, because the sums drop when an actor stops.
     let [handled, restarts, stalls] = [(); 3].map(|()| Family::<OfKind, Gauge>::default());
     for actor in sources.system.actors() {
         let of = OfKind { kind: actor.kind.to_owned() };
@@ -104,9 +104,9 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
     let received = Family::<OfPeer, Counter>::default();
     let lost = Family::<OfPeer, Counter>::default();
     let links = sources.system.link().map(|link| link.traffic()).unwrap_or_default();
-    // Commands come and go, each with an id of its own: they would be a new series each.
+    // Skip clients: each has its own ID and would create a new time series.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
-        // Only holders of the log know the names of other nodes.
+        // Only Raft members know the names of other nodes.
         let name =
             sources.store.as_ref().map(|it| it.snapshot().name_of_node(link.peer.node.into()));
         let peer = name.unwrap_or_else(|| link.peer.node.to_string());
@@ -134,7 +134,8 @@ fn is_node(role: Role) -> bool {
     matches!(role, Role::Candidate | Role::Node)
 }
 
-/// How fast the disk is that every change waits for: the mean is one rate by the other.
+/// Adds the flush count and time of the log. The ratio of their rates is the mean flush latency,
+/// which every change has to wait for.
 fn add_flushes(store: &Store, registry: &mut Registry) {
     let (count, took) = store.flushes();
     let flushes = Counter::<u64>::default();
@@ -145,7 +146,7 @@ fn add_flushes(store: &Store, registry: &mut Registry) {
     registry.register("log_flush_seconds", "Time spent flushing the log", seconds);
 }
 
-/// What the replicated state of this node says; nothing on a node without the log.
+/// Adds metrics from the replicated state, which only Raft members have.
 fn add_state(sources: &Sources, registry: &mut Registry) {
     let Some(store) = &sources.store else { return };
     let state = store.snapshot();
@@ -186,7 +187,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     add_instances(sources, store, leads, registry);
 }
 
-/// Only the master is connected to all nodes, so only its numbers show a dead node at once.
+/// Only the master is connected to all nodes, so only its metrics show a dead node immediately.
 fn add_instances(sources: &Sources, store: &Store, leads: bool, registry: &mut Registry) {
     let state = store.snapshot();
     let peers = sources.system.link().map(|link| link.peers()).unwrap_or_default();
@@ -215,7 +216,6 @@ fn add_instances(sources: &Sources, store: &Store, leads: bool, registry: &mut R
 mod tests {
     use super::*;
 
-    /// Names, types and units that Prometheus would refuse are refused here.
     #[test]
     fn a_page_has_each_number_with_its_type_and_help() {
         let mut registry = Registry::with_prefix("gantry");

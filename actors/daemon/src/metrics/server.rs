@@ -1,4 +1,4 @@
-//! The smallest web server that Prometheus can ask.
+//! A minimal HTTP server for the metrics.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -21,30 +21,30 @@ use super::Sources;
 use super::page::page;
 use crate::error::DaemonError;
 
-/// Connections at once. One collector has one; more than a few is a mistake that shall not cost the
-/// daemon its file descriptors.
+/// Maximum number of concurrent connections. A scraper needs only one, and a misconfigured client
+/// must not exhaust the daemon's file descriptors.
 const CONNECTIONS_MAX: usize = 16;
 
-/// How long a request may take to arrive, and a page to be made. Lower cuts a collector on a busy
-/// machine, higher keeps the place of one that is stuck.
+/// Timeout for reading a request, and for rendering the page. A lower value fails scrapes on a busy
+/// machine; a higher one lets a stuck client hold its connection permit for longer.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Pause after a connection could not be accepted, which is when file descriptors are short.
+/// Delay after `accept` fails, which happens when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Answers until it is dropped.
+/// Serves metrics until it is dropped.
 pub(crate) struct MetricsServer {
     address: SocketAddr,
     task: TaskHandle,
 }
 
 impl MetricsServer {
-    /// Begins to listen.
+    /// Starts listening on `address`.
     ///
     /// # Errors
-    /// When the address is taken.
+    /// [`DaemonError::Part`] if the address cannot be bound.
     pub(crate) fn start(address: SocketAddr, sources: Sources) -> Result<Self, DaemonError> {
         if !address.ip().is_loopback() {
             tracing::warn!(%address, "anyone who reaches this address can read the metrics");
@@ -58,7 +58,7 @@ impl MetricsServer {
         Ok(Self { address, task })
     }
 
-    /// Where.
+    /// The bound address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }

@@ -1,4 +1,4 @@
-//! When a certificate is due, and when a daemon looks.
+//! Tests of the certificate renewal schedule.
 
 use std::sync::Mutex;
 
@@ -29,7 +29,7 @@ fn a_certificate_is_due_after_two_thirds_of_its_life_or_when_another_authority_s
     assert_eq!(Due::of(lifetime, false, 1_000), Due::Authority);
 }
 
-/// A certificate by the simulated clock, and a master that may be away.
+/// A fake node with a certificate on the simulated clock, and a master that may be unreachable.
 struct Node {
     platform: Platform,
     state: Mutex<State>,

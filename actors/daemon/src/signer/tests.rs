@@ -1,4 +1,4 @@
-//! Keys of a candidate: what is sealed, opened, handed over and forgotten.
+//! Tests of the keyring: sealing, key rotation and key distribution.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use super::*;
 const CLUSTER: LinkCluster = LinkCluster(Uuid::from_u128(7));
 const NODE: Uuid = Uuid::from_u128(9);
 
-/// A candidate's directory, its keys, and the state that the log leads to.
+/// A master candidate's state directory and replicated state.
 struct Rig {
     dir: tempfile::TempDir,
     platform: Platform,
@@ -22,7 +22,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// With an authority in a file, as after an initialisation.
+    /// Starts with the CA in a file, as after `init`.
     fn new() -> Self {
         let platform = Platform::simulated(5);
         let rig = Self {
@@ -44,7 +44,7 @@ impl Rig {
         Keyring::open(CLUSTER, self.identity(), self.platform.clone()).expect("its file")
     }
 
-    /// Founded and settled, as the first reign does it.
+    /// Starts with the CA sealed in the log, as after the first master term has begun.
     fn founded() -> Self {
         let mut rig = Self::new();
         let keyring = rig.keyring();
@@ -128,7 +128,7 @@ fn a_founding_that_was_cut_short_is_done_with_the_same_key() {
     simulate(async {
         let mut rig = Rig::new();
         let lost = rig.keyring().found(&rig.state).expect("an authority");
-        // The daemon dies here; the entry may still be applied, or that of the next daemon.
+        // The daemon crashes here. Either this entry or the one after the restart may be committed.
         let again = rig.keyring().found(&rig.state).expect("an authority");
         for changes in [lost, again] {
             let before = rig.state.clone();
