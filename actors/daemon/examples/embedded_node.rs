@@ -28,17 +28,17 @@ const GRACE: Duration = Duration::from_secs(1);
 #[cfg_attr(test, expect(dead_code, reason = "a test calls run"))]
 fn main() -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let place = tempfile::tempdir()?;
-    let seen = runtime.block_on(run(place.path()))?;
-    println!("{seen}");
+    let dir = tempfile::tempdir()?;
+    let summary = runtime.block_on(run(dir.path()))?;
+    println!("{summary}");
     Ok(())
 }
 
 /// Runs the example in `dir` and returns the name and status of the instance.
-pub(crate) async fn run(place: &Path) -> Result<String, Box<dyn Error>> {
+pub(crate) async fn run(dir: &Path) -> Result<String, Box<dyn Error>> {
     // Needed only once, when the cluster is created.
-    let state_dir = StateDir::new(place.join("state"));
-    init(&state_dir, options(place)?).await?;
+    let state_dir = StateDir::new(dir.join("state"));
+    init(&state_dir, options(dir)?).await?;
 
     // Needed at every start of the program. The node runs on its own threads.
     let node = RunningNode::start(NodeOptions {
@@ -49,23 +49,23 @@ pub(crate) async fn run(place: &Path) -> Result<String, Box<dyn Error>> {
     .await?;
     println!("{} listens at {}", node.file().name, node.address());
 
-    let seen = talk(&state_dir).await?;
+    let summary = create_instance(&state_dir).await?;
 
     // Runs until the future completes or the node leaves its cluster. Real guests keep running.
-    let ending = node.run(std::future::ready(())).await?;
-    assert_eq!(ending, Ending::Stopped);
-    Ok(seen)
+    let exit = node.run(std::future::ready(())).await?;
+    assert_eq!(exit, Ending::Stopped);
+    Ok(summary)
 }
 
-fn options(place: &Path) -> Result<InitOptions, Box<dyn Error>> {
+fn options(dir: &Path) -> Result<InitOptions, Box<dyn Error>> {
     Ok(InitOptions {
         cluster_name: "embedded.example".parse()?,
         node_name: "node1.example".parse()?,
         address: "127.0.0.1:1811".to_owned(),
         enabled_hypervisors: vec![HypervisorKind::Fake],
         enabled_disk_templates: vec![DiskTemplate::Diskless],
-        file_storage_dir: place.join("disks").display().to_string(),
-        shared_file_storage_dir: place.join("shared").display().to_string(),
+        file_storage_dir: dir.join("disks").display().to_string(),
+        shared_file_storage_dir: dir.join("shared").display().to_string(),
         nicparams: NicParams::default(),
         mac_prefix: "aa:00:00".to_owned(),
         beparams: BackendParams::default(),
@@ -78,7 +78,7 @@ fn options(place: &Path) -> Result<InitOptions, Box<dyn Error>> {
 }
 
 /// Acts as an ordinary client: submits a job, watches it and queries the instance.
-async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
+async fn create_instance(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
     let config = ClientConfig::discover(state_dir.path(), None).await?;
     let client = Client::connect(config).await?;
     let create = InstanceCreate {
@@ -100,7 +100,7 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
     }
     let instance: InstanceView = client.get("web1.example").await?;
     let status = instance.status.ok_or("the node cannot read the guest's state")?;
-    let seen = format!("{} {status}", instance.name);
+    let summary = format!("{} {status}", instance.name);
     client.close(GRACE).await;
-    Ok(seen)
+    Ok(summary)
 }

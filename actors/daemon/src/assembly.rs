@@ -105,9 +105,9 @@ impl Assembly {
         let journal = journal.map_err(DaemonError::part("open the journal"))?;
         let (store, signer) = match candidate {
             Some(CandidateParts { log, signer }) => {
-                let carrier = Arc::new(RaftCarrier::new(system.clone()));
+                let transport = Arc::new(RaftCarrier::new(system.clone()));
                 let known = journal.revision().map_err(DaemonError::part("read the journal"))?;
-                let config = StoreConfig { known, ..log.store_config(node, &platform, carrier) };
+                let config = StoreConfig { known, ..log.store_config(node, &platform, transport) };
                 let store = Store::open(config).await.map_err(DaemonError::part("open the log"))?;
                 (Some(store), Some(signer))
             }
@@ -115,11 +115,11 @@ impl Assembly {
         };
         let router = ClusterRouter::new(node, store.clone(), *master.borrow(), distrust);
         if store.is_none() {
-            let following = follow_told(router.clone(), master.subscribe());
-            drop(system.spawn_task(following));
+            let task = follow_told(router.clone(), master.subscribe());
+            drop(system.spawn_task(task));
         }
         system.set_router(router.clone());
-        let node_side = match start_actors(&system, store.as_ref(), (node_config, journal)).await {
+        let node_side = match start_actors(&system, store.as_ref(), node_config, journal).await {
             Ok(node_side) => node_side,
             Err(error) => {
                 // Actors and tasks keep the log open, and the next attempt must reopen it.
@@ -178,12 +178,12 @@ impl Assembly {
             settled: self.settled.clone(),
             told: self.told.clone(),
         };
-        let (ends, ended) = watch::channel(false);
+        let (ended_tx, ended) = watch::channel(false);
         self.ended = ended;
         let stop = self.stop_leading.subscribe();
         self.system.spawn_task(async move {
             leader.follow(stop).await;
-            ends.send_replace(true);
+            ended_tx.send_replace(true);
         });
     }
 
@@ -244,7 +244,8 @@ impl Assembly {
 async fn start_actors(
     system: &System,
     store: Option<&Store>,
-    (config, journal): (NodeConfig, Journal),
+    config: NodeConfig,
+    journal: Journal,
 ) -> Result<NodeSide, DaemonError> {
     if let Some(store) = store {
         raft_transport::receive(system, store)?;
@@ -270,11 +271,11 @@ async fn know_nodes(link: Arc<dyn Link>, store: Store) {
         revision.borrow_and_update();
         let nodes = store.snapshot().nodes.clone();
         if !nodes.ptr_eq(&known) {
-            let moved = |node: &&Arc<Node>| {
+            let is_new_address = |node: &&Arc<Node>| {
                 node.uuid != store.node()
                     && known.get(&node.uuid).is_none_or(|old| old.address != node.address)
             };
-            for node in nodes.values().filter(moved) {
+            for node in nodes.values().filter(is_new_address) {
                 match tokio::net::lookup_host(&node.address).await {
                     Ok(addrs) => link.know(node.uuid.into(), addrs.collect()),
                     Err(error) => {
@@ -323,21 +324,21 @@ struct Leader {
 
 impl Leader {
     async fn follow(self, mut stop: watch::Receiver<bool>) {
-        let mut told = self.told.clone();
+        let mut announced_master = self.told.clone();
         let mut leadership = self.store.leadership();
         let mut revision = self.store.revision_watch();
         let mut events = self.system.events();
         let mut master: Option<Master> = None;
         loop {
-            let now = *leadership.borrow_and_update();
-            let leads = matches!(now, Leadership::Leader);
-            match (leads, master.take()) {
+            let current = *leadership.borrow_and_update();
+            let is_leader = matches!(current, Leadership::Leader);
+            match (is_leader, master.take()) {
                 (true, None) if witness::is_witness(&self.store) => self.hand_over().await,
                 (true, None) => master = self.begin().await,
                 (false, Some(old)) => old.stop(STOP_GRACE).await,
                 (_, unchanged) => master = unchanged,
             }
-            if let Leadership::Follower { leader } = now {
+            if let Leadership::Follower { leader } = current {
                 // Until Raft reports its first leader, keep routing to the announced master.
                 if leader.is_some() || *self.settled.borrow() {
                     self.router.set_master(leader);
@@ -346,11 +347,11 @@ impl Leader {
             } else if master.is_some() {
                 self.settled.send_replace(true);
             }
-            let has_stopped = matches!(now, Leadership::Stopped);
+            let has_stopped = matches!(current, Leadership::Stopped);
             if has_stopped {
-                self.router.set_master(Some(*told.borrow_and_update()));
+                self.router.set_master(Some(*announced_master.borrow_and_update()));
             }
-            let retry = leads && master.is_none();
+            let retry = is_leader && master.is_none();
             tokio::select! {
                 biased;
                 () = becomes_true(&mut stop) => break,
@@ -371,7 +372,11 @@ impl Leader {
                     }
                     self.notice_destruction();
                 }
-                changed = told.changed(), if has_stopped => if changed.is_err() { break },
+                changed = announced_master.changed(), if has_stopped => {
+                    if changed.is_err() {
+                        break;
+                    }
+                }
                 () = tokio::time::sleep(REIGN_PAUSE), if retry => {}
             }
         }

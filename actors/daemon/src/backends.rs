@@ -28,7 +28,7 @@ pub fn hypervisors(
             .map_err(DaemonError::part("open the world of the fake hypervisor"))?;
     let fake = FakeHypervisor::new(&world, file.name.as_str());
     let config = ManagedConfig::new(state_dir.path());
-    let mut all: Vec<Arc<dyn Hypervisor>> = vec![
+    let mut hypervisors: Vec<Arc<dyn Hypervisor>> = vec![
         Arc::new(xen::pvm(config.clone())),
         Arc::new(xen::hvm(config.clone())),
         Arc::new(kvm),
@@ -38,22 +38,22 @@ pub fn hypervisors(
     ];
     // The first one reports the node's resources, and dom0's kernel sees only its own.
     if !gantry_host::is_xen_dom0(&RealRunner) {
-        all.rotate_left(2);
+        hypervisors.rotate_left(2);
     }
-    Ok(all.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))
+    Ok(hypervisors.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))
 }
 
 /// Adds the backends whose disks are stored outside the nodes.
 fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
     let runner = Arc::new(RealRunner);
     let pool = Arc::new(Pool);
-    let own = state_dir.path();
-    let providers = if own == Path::new(DEFAULT_STATE_DIR) {
+    let state_path = state_dir.path();
+    let providers = if state_path == Path::new(DEFAULT_STATE_DIR) {
         EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec()
     } else {
-        vec![own.join("extstorage")]
+        vec![state_path.join("extstorage")]
     };
-    let ext = ExtStorage::new(runner.clone(), pool.clone(), providers, own.join("attached"));
+    let ext = ExtStorage::new(runner.clone(), pool.clone(), providers, state_path.join("attached"));
     let allowed = AllowedPaths::new(state_dir.storage_paths());
     registry
         .with(Arc::new(ext))

@@ -164,16 +164,16 @@ impl Certificates {
         if revision.0 < self.own_revision.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        let followed = self.follow_authorities(trust).await;
+        let result = self.follow_authorities(trust).await;
         self.refuse(&trust.revoked);
-        followed.map(|()| true)
+        result.map(|()| true)
     }
 
     /// Makes the link reject operators whose certificates are revoked.
     pub(crate) fn refuse(&self, revoked: &BTreeMap<HolderUuid, Revision>) {
-        if let Some(ends) = self.ends.get() {
-            let revoked = revoked.iter().map(|(holder, good_from)| (holder.0, good_from.0));
-            ends.link.refuse_revoked(revoked.collect());
+        if let Some(network) = self.ends.get() {
+            let revoked = revoked.iter().map(|(holder, valid_from)| (holder.0, valid_from.0));
+            network.link.refuse_revoked(revoked.collect());
         }
     }
 
@@ -225,41 +225,41 @@ impl Certificates {
     /// The earliest expiry time of the stored certificates.
     pub(crate) async fn expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
         let stored = self.stored().await?;
-        let ends = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
-        Ok(ends.min().map(|seconds| Timestamp(seconds.saturating_mul(1_000_000))))
+        let expiries = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
+        Ok(expiries.min().map(|seconds| Timestamp(seconds.saturating_mul(1_000_000))))
     }
 
     async fn look_once(self: &Arc<Self>) -> Result<Looked, Fault> {
         let view = self.ask(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
-        let mut looked = Looked::Well;
+        let mut outcome = Looked::Well;
         {
             let _changing = self.changing.lock().await;
             if self.store_trust(view.bundle).await? {
                 self.put_into_link().await?;
-                looked = Looked::Changed;
+                outcome = Looked::Changed;
             }
         }
         let now = self.platform.clock().wall().as_secs();
-        let all = self.stored().await?;
+        let certificates = self.stored().await?;
         let missing =
-            KINDS.into_iter().filter(|kind| all.iter().all(|stored| stored.kind != *kind));
+            KINDS.into_iter().filter(|kind| certificates.iter().all(|stored| stored.kind != *kind));
         let missing: Vec<CertificateKind> = missing.collect();
-        for stored in all {
+        for stored in certificates {
             // Only master candidates get operator certificates.
             if stored.kind != CertificateKind::Own && !self.is_candidate() {
                 continue;
             }
-            let is_of_signing = stored.authority() == view.signing;
+            let is_from_signing_ca = stored.authority() == view.signing;
             let is_revoked = stored.credentials.revision() < view.revoked_before.0;
-            let due = match Due::of(stored.credentials.lifetime(), is_of_signing, now) {
+            let due = match Due::of(stored.credentials.lifetime(), is_from_signing_ca, now) {
                 Due::No if is_revoked => Due::Revoked,
                 due => due,
             };
             if due != Due::No {
                 tracing::info!(kind = ?stored.kind, ?due, "renewing a certificate");
                 self.renew_one(stored.kind).await?;
-                if let (Due::Revoked, Some(ends)) = (due, self.ends.get()) {
-                    ends.link.leave_old_certificate();
+                if let (Due::Revoked, Some(network)) = (due, self.ends.get()) {
+                    network.link.leave_old_certificate();
                 }
                 // Request the next certificate over a connection that uses the new one.
                 return Ok(Looked::Changed);
@@ -268,7 +268,7 @@ impl Certificates {
         if self.is_candidate() {
             self.complete(&missing).await?;
         }
-        Ok(looked)
+        Ok(outcome)
     }
 
     /// Requests the operator certificates that a new or returning master candidate lacks.
@@ -356,9 +356,9 @@ impl Certificates {
 
     /// Resolves `address` and registers it with the link as the address of `node`.
     pub(crate) async fn know(&self, node: NodeUuid, address: &str) {
-        let Some(ends) = self.ends.get().filter(|_| node.0 != self.node) else { return };
+        let Some(network) = self.ends.get().filter(|_| node.0 != self.node) else { return };
         match tokio::net::lookup_host(address).await {
-            Ok(addrs) => ends.link.know(node.into(), addrs.collect()),
+            Ok(addrs) => network.link.know(node.into(), addrs.collect()),
             Err(error) => {
                 tracing::warn!(%node, address, %error, "address of the master not found");
             }
@@ -369,14 +369,14 @@ impl Certificates {
     pub(crate) async fn fetch_key(
         &self,
         keyring: &Keyring,
-        present: KeyGeneration,
+        current: KeyGeneration,
     ) -> Result<(), Fault> {
-        if keyring.newest() >= Some(present) {
+        if keyring.newest() >= Some(current) {
             return Ok(());
         }
-        let handed = self.ask(ClusterKeyFetch {}, "ask for the cluster key").await?;
-        let generation = handed.generation;
-        keyring.accept_key(&handed).map_err(|error| {
+        let reply = self.ask(ClusterKeyFetch {}, "ask for the cluster key").await?;
+        let generation = reply.generation;
+        keyring.accept_key(&reply).map_err(|error| {
             Fault::from_error(FaultCode::EnvironmentError, "store the cluster key", &error)
         })?;
         tracing::info!(%generation, "received the cluster key");
@@ -400,12 +400,13 @@ impl Certificates {
 
     /// Reloads the link's identity from disk.
     async fn put_into_link(self: &Arc<Self>) -> Result<(), Fault> {
-        let Some(ends) = self.ends.get() else { return Ok(()) };
+        let Some(network) = self.ends.get() else { return Ok(()) };
         let attempted = "use another certificate";
         let this = Arc::clone(self);
         let identity = self.on_disk(attempted, move || this.load_identity()).await?;
         let now = self.platform.clock().wall().as_secs();
-        ends.link
+        network
+            .link
             .renew(&identity, now)
             .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }
@@ -433,11 +434,11 @@ impl Certificates {
         M: gantry_wire::Message<Reply = Result<T, Fault>>,
         T: Send + 'static,
     {
-        let Some(ends) = self.ends.get() else {
+        let Some(network) = self.ends.get() else {
             return Err(Fault::new(FaultCode::WrongState, "the node is not connected yet"));
         };
-        let asked = ends.system.actor_ref::<M>(cluster_path()).ask(message, ANSWER).await;
-        match asked {
+        let result = network.system.actor_ref::<M>(cluster_path()).ask(message, ANSWER).await;
+        match result {
             Ok(answer) => answer.map_err(|fault| fault.within(attempted)),
             Err(error) => Err(Fault::from_ask(&error).within(attempted)),
         }
@@ -448,13 +449,13 @@ impl Certificates {
         attempted: &'static str,
         work: impl FnOnce() -> Result<T, IdentityError> + Send + 'static,
     ) -> Result<T, Fault> {
-        let until = self.platform.clock().now() + DISK_WAIT;
+        let deadline = self.platform.clock().now() + DISK_WAIT;
         let path = gantry_model::rpc::calls::node_path(gantry_model::ids::NodeUuid(self.node));
-        let done = self
+        let result = self
             .platform
-            .blocking(BlockingClass::Disk, attempted, path.as_str(), until, work)
+            .blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
             .await;
-        match done {
+        match result {
             Ok(outcome) => outcome.map_err(|error| identity_fault(attempted, &error)),
             Err(error) => Err(Fault::from_error(FaultCode::InternalError, attempted, &error)),
         }
@@ -475,8 +476,8 @@ pub(crate) struct NodeRenewer {
 impl Renewer for NodeRenewer {
     fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>> {
         async {
-            let own = self.own_authority.as_ref().filter(|_| self.remaining().is_zero());
-            if let Some((keyring, store)) = own
+            let authority = self.own_authority.as_ref().filter(|_| self.remaining().is_zero());
+            if let Some((keyring, store)) = authority
                 && self.certificates.sign_own(keyring.as_ref(), &store.snapshot()).await?
             {
                 return Ok(Looked::Changed);
@@ -489,8 +490,8 @@ impl Renewer for NodeRenewer {
     fn remaining(&self) -> Duration {
         let certificates = &self.certificates;
         let now = certificates.platform.clock().wall().as_secs();
-        let own_ends = certificates.own_ends_unix_s.load(Ordering::Relaxed);
-        Duration::from_secs(own_ends.saturating_sub(now))
+        let expiry = certificates.own_ends_unix_s.load(Ordering::Relaxed);
+        Duration::from_secs(expiry.saturating_sub(now))
     }
 }
 
@@ -502,7 +503,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn entries_from_before_the_own_certificate_do_not_change_the_authorities() {
+    async fn entries_older_than_the_node_certificate_do_not_change_trust() {
         let temporary = tempfile::tempdir().expect("made");
         let cluster = LinkCluster(Uuid::nil());
         let dir = crate::StateDir::new(temporary.path().join("n1")).identity().expect("made");
@@ -513,14 +514,15 @@ mod tests {
             .and_then(|()| dir.save_trust(&new.trust()))
             .expect("saved");
         let platform = Platform::real(gantry_runtime::RealConfig::default()).expect("threads");
-        let own = Certificates::new(dir.clone(), cluster, Uuid::nil(), Role::Candidate, platform);
-        own.load_identity().expect("read");
+        let certificates =
+            Certificates::new(dir.clone(), cluster, Uuid::nil(), Role::Candidate, platform);
+        certificates.load_identity().expect("read");
         let (fingerprint, cross_certificate) = Default::default();
         let record =
             AuthorityRecord { fingerprint, certificate: old.trust().to_pem(), cross_certificate };
-        let of_log = ClusterTrust { signing: Some(record), ..ClusterTrust::default() };
+        let log_trust = ClusterTrust { signing: Some(record), ..ClusterTrust::default() };
         for (revision, trusted) in [(9, &new), (10, &old)] {
-            own.follow(&of_log, Revision(revision)).await.expect("followed");
+            certificates.follow(&log_trust, Revision(revision)).await.expect("followed");
             assert_eq!(dir.load_trust(cluster).expect("read"), Some(trusted.trust()), "{revision}");
         }
     }

@@ -51,10 +51,11 @@ impl FromStr for CrashPoint {
             };
         };
         let parse = || {
-            let (number, moment) = rest.split_once(':')?;
+            let (number, failpoint) = rest.split_once(':')?;
             let number = number.parse().ok().filter(|number| *number > 0)?;
-            let moment = CommitMoment::ALL.into_iter().find(|known| known.as_str() == moment)?;
-            Some(Self::Commit(number, moment))
+            let failpoint =
+                CommitMoment::ALL.into_iter().find(|candidate| candidate.as_str() == failpoint)?;
+            Some(Self::Commit(number, failpoint))
         };
         parse().ok_or_else(|| CrashPointError::Commit { text: text.to_owned() })
     }
@@ -71,10 +72,11 @@ impl CrashPoint {
 
     /// If this is a commit crash point, installs a hook in `store` that crashes there.
     pub(crate) fn watch(self, store: &Store) {
-        let Self::Commit(number, at) = self else { return };
+        let Self::Commit(number, target) = self else { return };
         let n_seen = AtomicU64::new(0);
-        store.watch_commits(Arc::new(move |moment, command| {
-            if moment != at || matches!(command, Command::TakeOver { .. } | Command::Init(_)) {
+        store.watch_commits(Arc::new(move |failpoint, command| {
+            if failpoint != target || matches!(command, Command::TakeOver { .. } | Command::Init(_))
+            {
                 return;
             }
             if n_seen.fetch_add(1, Ordering::SeqCst) + 1 == number {
@@ -85,8 +87,8 @@ impl CrashPoint {
 }
 
 fn kill_us() {
-    let us = ProcessIdentity::of(std::process::id()).ok().flatten();
-    let killed = us.map(|us| us.kill());
+    let process = ProcessIdentity::of(std::process::id()).ok().flatten();
+    let killed = process.map(|process| process.kill());
     tracing::error!(?killed, "still alive after killing myself");
 }
 
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_and_calls_are_told_apart() {
+    fn parses_commit_and_call_crash_points() {
         let commit = "commit:3:after".parse::<CrashPoint>().expect("a commit");
         assert_eq!(commit, CrashPoint::Commit(3, CommitMoment::After));
         let call = "instance.start:after-effect".parse::<CrashPoint>().expect("a call");
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused_with_what_is_accepted() {
+    fn invalid_crash_points_are_rejected_with_the_expected_syntax() {
         for bad in ["commit:0:before", "commit:x:after", "commit:1", "commit:1:during"] {
             let error = bad.parse::<CrashPoint>().expect_err(bad).to_string();
             assert!(error.contains(bad) && error.contains("before|after"), "{error}");

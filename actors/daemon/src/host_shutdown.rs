@@ -79,13 +79,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn systemd_says_whether_the_machine_goes_down() {
-        let asked = "/usr/bin/systemctl show --property=SystemState --value";
+    async fn detects_host_shutdown_through_systemd() {
+        let command = "/usr/bin/systemctl show --property=SystemState --value";
         for (state, expected) in [("stopping\n", true), ("running\n", false)] {
-            let runner = ScriptedRunner::new().prints(asked, state);
+            let runner = ScriptedRunner::new().prints(command, state);
             assert_eq!(machine_goes_down(&runner).await, expected, "{state}");
         }
-        assert!(!machine_goes_down(&ScriptedRunner::new()).await, "nobody says it");
+        assert!(!machine_goes_down(&ScriptedRunner::new()).await, "no systemd");
     }
 
     fn guest(number: u128) -> GuestSpec {

@@ -146,8 +146,9 @@ fn check_secondary(address: Option<IpAddr>) -> Result<(), DaemonError> {
 /// Checks that the volume group exists if LVM is enabled; otherwise no disk could be created.
 async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
     let group = options.settings.vg_name.as_deref();
-    let wanted = group.filter(|_| options.enabled_disk_templates.iter().any(|it| it.is_on_lvm()));
-    let Some(group) = wanted else { return Ok(()) };
+    let required = group
+        .filter(|_| options.enabled_disk_templates.iter().any(|template| template.is_on_lvm()));
+    let Some(group) = required else { return Ok(()) };
     let lvm = LvmStorage::new(Arc::new(RealRunner));
     match lvm.room(group).await {
         Ok(_) => Ok(()),

@@ -52,11 +52,12 @@ const GOODBYE: Duration = Duration::from_millis(500);
 pub async fn join(
     state_dir: &StateDir,
     token: &JoinToken,
-    (address, is_address_guessed): (String, bool),
+    address: String,
+    is_address_guessed: bool,
 ) -> Result<NodeFile, DaemonError> {
     state_dir.create()?;
     let _lock = state_dir.lock()?;
-    let before = state_dir.load_node()?;
+    let previous = state_dir.load_node()?;
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));
     let key = NodeKey::generate().map_err(failed)?;
@@ -68,16 +69,16 @@ pub async fn join(
         is_address_guessed,
         levels: STATE_LEVELS,
         cpu_level: gantry_host::cpu_level(),
-        keeps: before.as_ref().map(|before| (before.cluster, before.node)),
+        keeps: previous.as_ref().map(|previous| (previous.cluster, previous.node)),
     };
-    let joined = present(token, &request).await.map_err(|error| match (&before, error) {
-        (Some(before), DaemonError::Refused { fault, .. })
+    let joined = present(token, &request).await.map_err(|error| match (&previous, error) {
+        (Some(previous), DaemonError::Refused { fault, .. })
             if fault.code == FaultCode::Forbidden =>
         {
             DaemonError::Belongs {
                 state_dir: state_dir.path().to_owned(),
-                cluster: before.cluster_name.clone(),
-                node: before.name.clone(),
+                cluster: previous.cluster_name.clone(),
+                node: previous.name.clone(),
                 fault: Box::new(fault),
             }
         }
@@ -87,8 +88,8 @@ pub async fn join(
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let credentials = key.certified(chain).map_err(failed)?;
     check_node(&credentials, node)?;
-    if let Some(before) = &before {
-        clear_out(state_dir, before, (cluster.uuid, node))?;
+    if let Some(previous) = &previous {
+        clear_out(state_dir, previous, cluster.uuid, node)?;
     }
     let trust = Trust::from_pem(LinkCluster(cluster.uuid.0), &cluster.ca_certificate);
     dir.save_trust(&vouched(trust.map_err(failed)?, token)?).map_err(failed)?;
@@ -120,17 +121,18 @@ pub async fn join(
 /// Clears away the state of the directory's previous node that must not be reused.
 fn clear_out(
     state_dir: &StateDir,
-    before: &NodeFile,
-    (cluster, node): (ClusterUuid, NodeUuid),
+    previous: &NodeFile,
+    cluster: ClusterUuid,
+    node: NodeUuid,
 ) -> Result<(), DaemonError> {
-    if before.node != node {
+    if previous.node != node {
         // The previous node was removed from the cluster, and a new node takes its place.
         state_dir.destroy_keys()?;
-        state_dir.retire(before.cluster)?;
-    } else if before.cluster != cluster {
+        state_dir.retire(previous.cluster)?;
+    } else if previous.cluster != cluster {
         // The node's cluster was merged into this one. Disks, images and scripts are kept.
         state_dir.destroy_keys()?;
-        state_dir.put_journal_away(before.cluster)?;
+        state_dir.put_journal_away(previous.cluster)?;
     }
     Ok(())
 }
@@ -138,7 +140,7 @@ fn clear_out(
 /// Joins the cluster that this node's cluster was merged into. If that fails, the node restarts
 /// with its old identity, so that the merge can reach it again.
 pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: String) {
-    match join(state_dir, token, (address, true)).await {
+    match join(state_dir, token, address, true).await {
         Ok(file) => tracing::info!(cluster = %file.cluster_name, "joined another cluster"),
         Err(error) => {
             tracing::error!(error = %ErrorChain(&error), "could not join the other cluster");
@@ -180,16 +182,20 @@ fn whole(fault: Fault) -> Fault {
 /// Tries the candidates in turn until one answers. Retrying is safe, as a repeated request does not
 /// add a second node, and useful, as the master may have just changed. If none answers, returns the
 /// error of the first candidate, which was the master when the token was created.
-async fn ask_doors(link: &QuicLink, doors: &[Door], body: &Bytes) -> Result<Bytes, DaemonError> {
-    let until = Instant::now() + ADMISSION;
-    let reach_until = Instant::now() + REACH;
-    let mut failure = None;
-    let mut next = doors.iter().collect::<VecDeque<_>>();
-    while let Some(door) = next.pop_front() {
-        let failed = match link.connect_to(door.node, vec![door.addr]).await {
+async fn ask_doors(
+    link: &QuicLink,
+    candidates: &[Door],
+    body: &Bytes,
+) -> Result<Bytes, DaemonError> {
+    let deadline = Instant::now() + ADMISSION;
+    let connect_deadline = Instant::now() + REACH;
+    let mut first_error = None;
+    let mut queue = candidates.iter().collect::<VecDeque<_>>();
+    while let Some(candidate) = queue.pop_front() {
+        let error = match link.connect_to(candidate.node, vec![candidate.addr]).await {
             Ok(peer) => {
-                let left = until.saturating_duration_since(Instant::now());
-                let deadline_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let deadline_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX);
                 let message = Join::WIRE_NAME.into();
                 let envelope = Envelope::new(cluster_path(), message, body.clone(), deadline_ms);
                 match link.ask(peer.node, envelope).await {
@@ -198,13 +204,13 @@ async fn ask_doors(link: &QuicLink, doors: &[Door], body: &Bytes) -> Result<Byte
                 }
             }
             Err(error) => {
-                if matches!(error, DialError::Timeout { .. }) && Instant::now() < reach_until {
-                    next.push_back(door);
+                if matches!(error, DialError::Timeout { .. }) && Instant::now() < connect_deadline {
+                    queue.push_back(candidate);
                 }
                 DaemonError::part("reach a master candidate named in the join token")(error)
             }
         };
-        failure.get_or_insert(failed);
+        first_error.get_or_insert(error);
     }
     Err(failure.unwrap_or_else(|| {
         DaemonError::Input("the join token names no master candidate".to_owned())
@@ -227,13 +233,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_the_authorities_in_the_answer_that_of_the_token_alone_is_trusted() {
+    fn only_the_ca_named_in_the_token_is_trusted() {
         let cluster = LinkCluster(uuid::Uuid::from_u128(7));
         let [named, other] =
             [1, 2].map(|at| CertificateAuthority::create(cluster, at).expect("an authority"));
         let node = NodeId(uuid::Uuid::from_u128(1));
-        let door = Door { node, addr: ([192, 0, 2, 1], 1811).into() };
-        let token = JoinToken::new(named.fingerprint(), [7; 32], vec![door]).expect("a token");
+        let candidate = Door { node, addr: ([192, 0, 2, 1], 1811).into() };
+        let token = JoinToken::new(named.fingerprint(), [7; 32], vec![candidate]).expect("a token");
         let authorities = [&other, &named].map(|authority| authority.certificate().clone());
         let answer = Trust { authorities: authorities.to_vec(), ..other.trust() };
         assert_eq!(vouched(answer, &token).expect("it is there"), named.trust());

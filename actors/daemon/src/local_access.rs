@@ -200,46 +200,46 @@ impl GroupGate {
         what: &str,
         work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, AccessError> {
-        let until = self.platform.clock().now() + LOOKUP_TIME_MAX;
-        let looked =
-            self.platform.blocking(BlockingClass::Quick, "look up groups", what, until, work);
-        let source: Box<dyn Error + Send + Sync> = match looked.await {
-            Ok(Ok(found)) => return Ok(found),
+        let deadline = self.platform.clock().now() + LOOKUP_TIME_MAX;
+        let lookup =
+            self.platform.blocking(BlockingClass::Quick, "look up groups", what, deadline, work);
+        let source: Box<dyn Error + Send + Sync> = match lookup.await {
+            Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => Box::new(error),
             Err(error) => Box::new(error),
         };
         Err(AccessError::Lookup { what: what.to_owned(), source })
     }
 
-    async fn judge(&self, who: LocalCredentials) -> Verdict {
-        if self.is_owner(who.uid) {
+    async fn judge(&self, peer: LocalCredentials) -> Verdict {
+        if self.is_owner(peer.uid) {
             return Ok(Role::Admin);
         }
         let _lookup = self.lookups.acquire().await.map_err(AccessError::LookupsClosed)?;
-        if let Some(verdict) = self.judged_lately(who) {
-            return verdict;
+        if let Some(decision) = self.judged_lately(peer) {
+            return decision;
         }
-        let verdict = self.look_up_role(who).await.map_err(Arc::new);
-        let mut judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
-        if judged.len() >= JUDGED_MAX {
-            judged.clear();
+        let decision = self.look_up_role(peer).await.map_err(Arc::new);
+        let mut cache = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= JUDGED_MAX {
+            cache.clear();
         }
-        judged.insert((who.uid, who.gid), (Instant::now(), verdict.clone()));
-        verdict
+        cache.insert((peer.uid, peer.gid), (Instant::now(), decision.clone()));
+        decision
     }
 
-    fn judged_lately(&self, who: LocalCredentials) -> Option<Verdict> {
-        let judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
-        let (at, verdict) = judged.get(&(who.uid, who.gid))?;
-        (at.elapsed() < JUDGED_FOR).then(|| verdict.clone())
+    fn judged_lately(&self, peer: LocalCredentials) -> Option<Verdict> {
+        let cache = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let (cached_at, decision) = cache.get(&(peer.uid, peer.gid))?;
+        (cached_at.elapsed() < JUDGED_FOR).then(|| decision.clone())
     }
 
-    async fn look_up_role(&self, who: LocalCredentials) -> Result<Role, AccessError> {
+    async fn look_up_role(&self, peer: LocalCredentials) -> Result<Role, AccessError> {
         let groups = self.groups.clone();
-        let lookup = move || Ok((accounts::account(who.uid)?, groups.look_up()?));
-        let what = format!("the groups of uid {}", who.uid);
+        let lookup = move || Ok((accounts::account(peer.uid)?, groups.look_up()?));
+        let what = format!("the groups of uid {}", peer.uid);
         let (account, ids) = self.look_up(&what, lookup).await?;
-        decide(who, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)
+        decide(peer, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)
     }
 }
 
@@ -248,21 +248,21 @@ impl LocalGate for GroupGate {
         uid == 0 || uid == self.own
     }
 
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
-        Box::pin(async move { self.judge(who).await.map_err(GateError::from) })
+    fn role_of(&self, peer: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+        Box::pin(async move { self.judge(peer).await.map_err(GateError::from) })
     }
 }
 
 /// Returns the role of a user who is neither root nor the daemon's user.
 fn decide(
-    who: LocalCredentials,
+    peer: LocalCredentials,
     account: Option<&Account>,
     groups: &LocalGroups,
     ids: GroupIds,
 ) -> Result<Role, NotAMember> {
     let is_in = |group: Option<u32>| {
         let member =
-            |gid| gid == who.gid || account.is_some_and(|account| account.groups.contains(&gid));
+            |gid| gid == peer.gid || account.is_some_and(|account| account.groups.contains(&gid));
         group.is_some_and(member)
     };
     if is_in(ids.admin) {
@@ -275,7 +275,7 @@ fn decide(
         return Ok(Role::Reader);
     }
     let name = account.map(|account| account.name.clone());
-    Err(NotAMember { uid: who.uid, name, groups: groups.clone() })
+    Err(NotAMember { uid: peer.uid, name, groups: groups.clone() })
 }
 
 #[cfg(test)]
@@ -285,14 +285,14 @@ mod tests {
     const IDS: GroupIds = GroupIds { admin: Some(70), reader: Some(71), console: Some(72) };
 
     fn decided(gid: u32, groups: &[u32], ids: GroupIds) -> Result<Role, NotAMember> {
-        let who = LocalCredentials { uid: 1000, gid, pid: None };
+        let peer = LocalCredentials { uid: 1000, gid, pid: None };
         let name = "bob".to_owned();
         let account = Account { name, uid: 1000, gid: 100, groups: groups.to_vec() };
-        decide(who, Some(&account), &LocalGroups::default(), ids)
+        decide(peer, Some(&account), &LocalGroups::default(), ids)
     }
 
     #[test]
-    fn groups_give_roles_and_the_greater_one_wins() {
+    fn the_most_privileged_group_decides_the_role() {
         assert_eq!(decided(100, &[100, 70], IDS), Ok(Role::Admin));
         assert_eq!(decided(100, &[100, 71], IDS), Ok(Role::Reader));
         assert_eq!(decided(100, &[70, 71], IDS), Ok(Role::Admin));
@@ -305,23 +305,23 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_which_groups_there_are() {
-        let refused = decided(100, &[100], IDS).expect_err("a stranger").to_string();
+    fn rejection_names_the_user_and_the_groups() {
+        let message = decided(100, &[100], IDS).expect_err("not a member").to_string();
         for word in ["bob", "gantry-admin", "gantry-rdonly"] {
-            assert!(refused.contains(word), "{refused}");
+            assert!(message.contains(word), "{message}");
         }
     }
 
     #[test]
     fn a_group_that_does_not_exist_has_no_members() {
-        decided(0, &[0], GroupIds::default()).expect_err("nobody is in no group");
+        decided(0, &[0], GroupIds::default()).expect_err("no group exists");
     }
 
     #[test]
-    fn a_user_without_a_name_is_named_by_its_number() {
-        let who = LocalCredentials { uid: 4242, gid: 4242, pid: None };
-        let refused =
-            decide(who, None, &LocalGroups::default(), IDS).expect_err("a stranger").to_string();
-        assert!(refused.starts_with("uid 4242"), "{refused}");
+    fn a_user_without_an_account_is_shown_by_uid() {
+        let peer = LocalCredentials { uid: 4242, gid: 4242, pid: None };
+        let message =
+            decide(peer, None, &LocalGroups::default(), IDS).expect_err("not a member").to_string();
+        assert!(message.starts_with("uid 4242"), "{message}");
     }
 }

@@ -63,11 +63,11 @@ impl Reserve {
         if space.free_bytes < 2 * RESERVE_BYTES {
             return Err(ErrorKind::StorageFull.into());
         }
-        let made = File::create(&self.file).and_then(|mut file| {
+        let result = File::create(&self.file).and_then(|mut file| {
             preallocate(&mut file, RESERVE_BYTES)?;
             file.sync_all()
         });
-        made.inspect_err(|_| drop(std::fs::remove_file(&self.file)))
+        result.inspect_err(|_| drop(std::fs::remove_file(&self.file)))
     }
 
     /// Frees the reserve and tests whether the disk is writable.
@@ -78,12 +78,12 @@ impl Reserve {
         }
         let mut options = OpenOptions::new();
         let opened = options.write(true).create(true).truncate(true).open(&self.trial);
-        let tried = opened.and_then(|mut file| {
+        let written = opened.and_then(|mut file| {
             file.write_all(&[0x5a; TRIAL_BYTES])?;
             file.sync_all()
         });
         let removed = std::fs::remove_file(&self.trial);
-        tried.and(removed)
+        written.and(removed)
     }
 }
 
@@ -97,66 +97,66 @@ async fn on_disk(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::
 pub(crate) fn look_after(
     assembly: &Assembly,
     state_dir: StateDir,
-    change: watch::Sender<bool>,
+    restart: watch::Sender<bool>,
 ) -> watch::Receiver<bool> {
-    let (breaks, broken) = watch::channel(false);
+    let (failed_tx, failed) = watch::channel(false);
     if let Some(store) = assembly.store() {
-        let looking = until_it_ends(store.clone(), state_dir, change, breaks);
-        drop(assembly.system().spawn_task(looking));
+        let monitor = until_it_ends(store.clone(), state_dir, restart, failed_tx);
+        drop(assembly.system().spawn_task(monitor));
     }
-    broken
+    failed
 }
 
 async fn until_it_ends(
     store: Store,
     state_dir: StateDir,
-    change: watch::Sender<bool>,
-    broken: watch::Sender<bool>,
+    restart: watch::Sender<bool>,
+    failed: watch::Sender<bool>,
 ) {
     let reserve = Reserve::beside(&state_dir.log());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let reason = tokio::select! {
         biased;
         end = store.ended() => match end {
             LogEnd::Disk(reason) => reason,
-            LogEnd::Outdated => return put_away(&state_dir, &change),
+            LogEnd::Outdated => return put_away(&state_dir, &restart),
             LogEnd::Told => return,
             LogEnd::Fault => {
                 tracing::error!("the log has stopped because of an internal error");
-                broken.send_replace(true);
+                failed.send_replace(true);
                 return;
             }
         },
         () = keep_reserve(&reserve) => return,
     };
     tracing::error!(reason, "the disk of the log has failed; retrying until it works again");
-    if begun.elapsed() < RAN_WELL {
+    if started_at.elapsed() < RAN_WELL {
         tokio::time::sleep(FAILED_AGAIN).await;
     }
     loop {
-        let room = reserve.clone();
-        match on_disk(move || room.release()).await {
+        let reserve = reserve.clone();
+        match on_disk(move || reserve.release()).await {
             Ok(()) => break,
             Err(error) => tracing::debug!(%error, "the disk of the log is still not writable"),
         }
         tokio::time::sleep(TRY_AGAIN).await;
     }
     tracing::warn!("the disk of the log can be written again; the daemon restarts");
-    change.send_replace(true);
+    restart.send_replace(true);
 }
 
 /// Restarts the node without its outdated log. The new master may make this node a Raft member
 /// again, and would then mistake the old log for the current one.
-fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
+fn put_away(state_dir: &StateDir, restart: &watch::Sender<bool>) {
     tracing::warn!("the cluster was recovered without this node's log; moving it aside");
-    let noted = state_dir.load_node().and_then(|file| match file {
+    let saved = state_dir.load_node().and_then(|file| match file {
         Some(file) => {
             state_dir.save_node(&NodeFile { holds_log: false, log_in_use: false, ..file })
         }
         None => Ok(()),
     });
-    match noted {
-        Ok(()) => drop(change.send_replace(true)),
+    match saved {
+        Ok(()) => drop(restart.send_replace(true)),
         Err(error) => {
             let error = ErrorChain(&error);
             tracing::error!(%error, "the outdated log cannot be moved aside");
@@ -166,16 +166,16 @@ fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
 
 /// Maintains the reserve. Never returns.
 async fn keep_reserve(reserve: &Reserve) {
-    let mut is_said = false;
+    let mut has_warned = false;
     loop {
-        let room = reserve.clone();
-        match on_disk(move || room.keep()).await {
-            Ok(()) => is_said = false,
-            Err(error) if !is_said => {
+        let task_reserve = reserve.clone();
+        match on_disk(move || task_reserve.keep()).await {
+            Ok(()) => has_warned = false,
+            Err(error) if !has_warned => {
                 let dir = reserve.file.display();
                 let error = ErrorChain(&error);
                 tracing::warn!(%dir, %error, "the disk of the log is almost full: free some space");
-                is_said = true;
+                has_warned = true;
             }
             Err(_) => {}
         }
@@ -188,18 +188,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_there_when_it_is_needed() {
+    fn the_reserve_can_be_allocated_and_released_repeatedly() {
         let dir = tempfile::tempdir().expect("tempdir");
         let reserve = Reserve::beside(dir.path());
         let before = DiskSpace::of(dir.path()).expect("measured").free_bytes;
-        assert!(before > 2 * RESERVE_BYTES, "this test needs some room");
+        assert!(before > 2 * RESERVE_BYTES, "this test needs free space");
         for _ in 0..2 {
-            reserve.keep().expect("there is room");
-            let kept = std::fs::metadata(&reserve.file).expect("there").len();
-            assert_eq!(kept, RESERVE_BYTES);
+            reserve.keep().expect("enough free space");
+            let size = std::fs::metadata(&reserve.file).expect("exists").len();
+            assert_eq!(size, RESERVE_BYTES);
         }
         for _ in 0..2 {
-            reserve.release().expect("the disk takes something");
+            reserve.release().expect("the disk is writable");
             assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0);
         }
     }

@@ -31,31 +31,31 @@ pub struct TraceSink {
 /// Logs to stderr at level INFO and above, unless `level`, `debug` or `GANTRY_LOG` (in the syntax
 /// of tracing's `Targets`) says otherwise. Later calls do nothing.
 pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink>) {
-    let chosen = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
-    let mut filter = chosen.unwrap_or_else(|| usual(level, debug));
+    let from_env = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
+    let mut filter = from_env.unwrap_or_else(|| usual(level, debug));
     if let Some(traces) = &traces {
         filter = filter.with_target(traces.target, Level::DEBUG);
     }
     let export = traces.map(|traces| traces.layer);
-    let lines = tracing_subscriber::fmt::layer()
+    let layer = tracing_subscriber::fmt::layer()
         .with_writer(|| Named(std::io::stderr()))
         // Internal errors are printed with `eprintln!`, which panics if stderr is not writable. A
         // full disk under the log file would then kill the daemon's threads.
         .log_internal_errors(false)
         .with_target(false);
     let journal = std::env::var(JOURNAL_VARIABLE).ok();
-    let is_journal = journal.is_some_and(|named| is_stream(&named, std::io::stderr()));
-    let lines = match (json, is_journal) {
+    let is_journal = journal.is_some_and(|stream_id| is_stream(&stream_id, std::io::stderr()));
+    let layer = match (json, is_journal) {
         // JSON is read by programs, so it keeps the IDs.
         (true, true) => {
-            lines.with_writer(std::io::stderr).json().map_event_format(Prioritised).boxed()
+            layer.with_writer(std::io::stderr).json().map_event_format(Prioritised).boxed()
         }
-        (true, false) => lines.with_writer(std::io::stderr).json().boxed(),
-        (false, true) => for_journal(lines).boxed(),
-        (false, false) => lines.with_ansi(false).boxed(),
+        (true, false) => layer.with_writer(std::io::stderr).json().boxed(),
+        (false, true) => for_journal(layer).boxed(),
+        (false, false) => layer.with_ansi(false).boxed(),
     };
     // If an embedder has installed a subscriber, keep it.
-    let _already_set = registry().with(export).with(lines).with(filter).try_init();
+    let _already_set = registry().with(export).with(layer).with(filter).try_init();
 }
 
 /// Builds the filter for the command-line options. openraft's details are of no use to operators.
@@ -87,8 +87,8 @@ struct Named<W>(W);
 impl<W: io::Write> io::Write for Named<W> {
     /// Always writes all of `line`, which is one event.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let name = |id| known.as_ref().and_then(|state| state.name_of(id));
+        let snapshot = KNOWN.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let name = |id| snapshot.as_ref().and_then(|state| state.name_of(id));
         self.0.write_all(with_names(&String::from_utf8_lossy(line), name).as_bytes())?;
         Ok(line.len())
     }
@@ -100,20 +100,20 @@ impl<W: io::Write> io::Write for Named<W> {
 
 /// Formats lines for the systemd journal.
 fn for_journal<S, W>(
-    lines: Layer<S, format::DefaultFields, format::Format, W>,
+    layer: Layer<S, format::DefaultFields, format::Format, W>,
 ) -> Layer<S, format::DefaultFields, Prioritised<format::Format<format::Full, ()>>, W>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'writer> MakeWriter<'writer> + 'static,
 {
-    lines.with_ansi(false).without_time().map_event_format(Prioritised)
+    layer.with_ansi(false).without_time().map_event_format(Prioritised)
 }
 
 /// Whether `file` is the stream with the ID `DEVICE:INODE`. The variable alone proves nothing,
 /// because a process whose stderr was redirected still inherits it.
-fn is_stream(named: &str, file: impl AsFd) -> bool {
+fn is_stream(stream_id: &str, file: impl AsFd) -> bool {
     let Ok(stat) = nix::sys::stat::fstat(file) else { return false };
-    named == format!("{}:{}", stat.st_dev, stat.st_ino)
+    stream_id == format!("{}:{}", stat.st_dev, stat.st_ino)
 }
 
 /// A format whose lines begin with their priority.
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_what_is_known_become_names() {
+    fn known_ids_are_replaced_with_names() {
         let known = Uuid::from_u128(7);
         let name = |id| (id == known).then(|| "node1".to_owned());
         let line = format!("a-b node={known} other={} é-{known}.", Uuid::from_u128(8));
@@ -214,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_the_journal_only_if_it_is_the_very_one() {
+    fn a_stream_is_identified_by_device_and_inode() {
         let file = tempfile::tempfile().expect("a file");
-        let about = file.metadata().expect("known");
-        let named = format!("{}:{}", about.dev(), about.ino());
-        assert!(is_stream(&named, &file));
+        let metadata = file.metadata().expect("known");
+        let stream_id = format!("{}:{}", metadata.dev(), metadata.ino());
+        assert!(is_stream(&stream_id, &file));
         let other = tempfile::tempfile().expect("a file");
-        assert!(!is_stream(&named, &other));
+        assert!(!is_stream(&stream_id, &other));
         assert!(!is_stream("", &file));
     }
 }

@@ -43,10 +43,12 @@ pub(crate) struct NodeMembership {
 impl NodeMembership {
     /// The node sets `leave` when it has left the cluster, and `change` when it must restart.
     pub(crate) fn new(
-        (state_dir, file): (&StateDir, &NodeFile),
+        state_dir: &StateDir,
+        file: &NodeFile,
         certificates: Arc<Certificates>,
         keyring: Option<Arc<Keyring>>,
-        (leave, change): (watch::Sender<bool>, watch::Sender<bool>),
+        leave: watch::Sender<bool>,
+        change: watch::Sender<bool>,
     ) -> Self {
         Self {
             state_dir: state_dir.clone(),
@@ -72,14 +74,14 @@ impl NodeMembership {
         }
     }
 
-    async fn follow(&self, order: FollowMaster) -> Result<LogHeld, Fault> {
-        let FollowMaster { master, address, own_address, hold_log, distrust, .. } = order;
+    async fn follow(&self, message: FollowMaster) -> Result<LogHeld, Fault> {
+        let FollowMaster { master, address, own_address, hold_log, distrust, .. } = message;
         let _changing = self.changing.lock().await;
         let failed = |error: StateDirError| {
             Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
         };
-        let none = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
-        let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(none)?;
+        let has_left = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
+        let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(has_left)?;
         // The daemon could not restart with an address that does not resolve.
         if file.address != own_address && tokio::net::lookup_host(&own_address).await.is_ok() {
             file.address = own_address;
@@ -169,8 +171,8 @@ impl Membership for NodeMembership {
         self.certificates.expiry().boxed()
     }
 
-    fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
-        self.follow(order).boxed()
+    fn follow_master(&self, message: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
+        self.follow(message).boxed()
     }
 
     fn move_to(&self, token: &str) -> Result<(), Fault> {

@@ -35,11 +35,11 @@ impl RaftTransport for RaftCarrier {
         request: RaftRequest,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
-        let asked = self.system.remote::<RaftRequest>(to.into(), raft_path()).ask(request, timeout);
+        let reply = self.system.remote::<RaftRequest>(to.into(), raft_path()).ask(request, timeout);
         Box::pin(async move {
-            asked.await.map_err(|error| match error {
-                AskError::NotDelivered(why) => {
-                    TransportError::Unreachable { reason: why.to_string() }
+            reply.await.map_err(|error| match error {
+                AskError::NotDelivered(reason) => {
+                    TransportError::Unreachable { reason: reason.to_string() }
                 }
                 AskError::NotStarted(_) | AskError::Unknown(_) => TransportError::Timeout,
             })

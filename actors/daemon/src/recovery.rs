@@ -70,8 +70,8 @@ fn read_locked(
     state_dir: &StateDir,
     platform: &Platform,
 ) -> Result<(NodeFile, KeptLog), DaemonError> {
-    let none = || DaemonError::NotANode { state_dir: state_dir.path().to_owned() };
-    let file = state_dir.load_node()?.ok_or_else(none)?;
+    let not_a_node = || DaemonError::NotANode { state_dir: state_dir.path().to_owned() };
+    let file = state_dir.load_node()?.ok_or_else(not_a_node)?;
     state_dir.finish_recovery()?;
     if !file.holds_log || !state_dir.has_log() {
         let text = format!(
@@ -82,12 +82,12 @@ fn read_locked(
     }
     let log = LogParts::real(state_dir.log(), file.log_in_use);
     let config = log.store_config(file.node, platform, Arc::new(Alone));
-    let kept = KeptLog::read(&config).map_err(DaemonError::part("read the log"))?;
-    if kept.is_empty() {
+    let contents = KeptLog::read(&config).map_err(DaemonError::part("read the log"))?;
+    if contents.is_empty() {
         let text = format!("the log of node {} has no cluster in it yet", file.name);
         return Err(DaemonError::Input(text));
     }
-    Ok((file, kept))
+    Ok((file, contents))
 }
 
 /// Whether the node has the key that the secrets of the cluster are sealed with.
@@ -125,22 +125,22 @@ pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonEr
 pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let _lock = lock(state_dir)?;
     let platform = platform()?;
-    let (mut file, kept) = read_locked(state_dir, &platform)?;
-    let is_alone = kept.voters.len() == 1 && kept.voters.contains(&file.node);
+    let (mut file, log) = read_locked(state_dir, &platform)?;
+    let is_alone = log.voters.len() == 1 && log.voters.contains(&file.node);
     let known = known_revision(state_dir)?;
-    if is_alone && known.is_some_and(|known| known <= kept.last) {
+    if is_alone && known.is_some_and(|known| known <= log.last) {
         let text =
             format!("node {} is the only voting node, so there is nothing to recover", file.name);
         return Err(DaemonError::Input(text));
     }
-    check_is_dead(state_dir, &kept.state, "start the daemon of this node instead").await?;
-    let parts = |dir, in_use| {
+    check_is_dead(state_dir, &log.state, "start the daemon of this node instead").await?;
+    let store_config = |dir, in_use| {
         LogParts::real(dir, in_use).store_config(file.node, &platform, Arc::new(Alone))
     };
-    let old = parts(state_dir.log(), true);
-    let new = parts(state_dir.log_in_making(), false);
+    let old = store_config(state_dir.log(), true);
+    let new = store_config(state_dir.log_in_making(), false);
     state_dir.clear_log_in_making()?;
-    kept.begin_anew(&new, None).map_err(DaemonError::part("begin a new log"))?;
+    log.begin_anew(&new, None).map_err(DaemonError::part("begin a new log"))?;
     copy_history(&old, &new).map_err(DaemonError::part("copy the history"))?;
     file.master = file.node;
     file.master_address.clone_from(&file.address);
@@ -150,8 +150,8 @@ pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     }
     state_dir.save_node(&file)?;
     state_dir.log_is_made()?;
-    let aside = state_dir.finish_recovery()?;
-    Ok(aside.unwrap_or_else(|| state_dir.path().to_owned()))
+    let old_log = state_dir.finish_recovery()?;
+    Ok(old_log.unwrap_or_else(|| state_dir.path().to_owned()))
 }
 
 /// Options for creating a cluster from an exported state.
@@ -177,40 +177,40 @@ pub async fn import(
     state_dir: &StateDir,
     options: &ImportOptions,
 ) -> Result<(NodeFile, Vec<NodeName>), DaemonError> {
-    let kept = KeptLog::from_document(&read_document(&options.file)?, STATE_LEVELS)
+    let exported = KeptLog::from_document(&read_document(&options.file)?, STATE_LEVELS)
         .map_err(DaemonError::part("read the saved state"))?;
-    let node = find_node(&kept.state, &options.node_name)?;
-    let Some(cluster) = kept.state.cluster.clone() else {
+    let node = find_node(&exported.state, &options.node_name)?;
+    let Some(cluster) = exported.state.cluster.clone() else {
         return Err(DaemonError::Input("there is no cluster in the saved state".into()));
     };
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     state_dir.create()?;
-    if let Some(there) = state_dir.load_node()? {
+    if let Some(existing) = state_dir.load_node()? {
         let text = format!(
             "{} already belongs to cluster {} (node {})",
             state_dir.path().display(),
-            there.cluster_name,
-            there.name
+            existing.cluster_name,
+            existing.name
         );
         return Err(DaemonError::Input(text));
     }
     state_dir.check_no_log()?;
     let _lock = state_dir.lock()?;
     let platform = platform()?;
-    certify(state_dir, &kept.state, &node, (&options.cluster_key, &platform))?;
-    let instead = "to test a backup, use a machine that cannot reach any of the nodes";
-    if let Err(lives) = check_is_dead(state_dir, &kept.state, instead).await {
+    certify(state_dir, &exported.state, &node, &options.cluster_key, &platform)?;
+    let advice = "to test a backup, use a machine that cannot reach any of the nodes";
+    if let Err(error) = check_is_dead(state_dir, &exported.state, advice).await {
         state_dir.destroy_keys()?;
-        return Err(lives);
+        return Err(error);
     }
     let address = options.address.clone().unwrap_or_else(|| node.address.clone());
-    let others = kept.state.node_names.iter().filter(|(_, uuid)| **uuid != node.uuid);
+    let others = exported.state.node_names.iter().filter(|(_, uuid)| **uuid != node.uuid);
     let others = others.map(|(name, _)| name.clone()).collect();
     state_dir.clear_log_in_making()?;
     let log = state_dir.log_in_making();
     let config = LogParts::real(log, false).store_config(node.uuid, &platform, Arc::new(Alone));
-    let begun = kept.begin_anew(&config, Some(address.clone()));
-    begun.map_err(DaemonError::part("begin a new log"))?;
+    let created = exported.begin_anew(&config, Some(address.clone()));
+    created.map_err(DaemonError::part("begin a new log"))?;
     let file = NodeFile {
         version: NodeFile::VERSION,
         cluster: cluster.uuid,
@@ -237,15 +237,15 @@ pub async fn import(
 async fn check_is_dead(
     state_dir: &StateDir,
     state: &ClusterState,
-    instead: &str,
+    advice: &str,
 ) -> Result<(), DaemonError> {
-    let asked = state.nodes.values().map(|node| async {
+    let probes = state.nodes.values().map(|node| async {
         let config = ClientConfig::discover(state_dir.path(), Some(&node.address)).await.ok()?;
         let client = Client::connect(config).await.ok()?;
         client.cluster().await.ok().map(|cluster| (node.name.clone(), cluster.master.name))
     });
     let answers = futures_util::future::join_all(
-        asked.map(|answer| tokio::time::timeout(MASTER_TIME_MAX, answer)),
+        probes.map(|answer| tokio::time::timeout(MASTER_TIME_MAX, answer)),
     );
     let Some((node, master)) = answers.await.into_iter().find_map(|answer| answer.ok().flatten())
     else {
@@ -253,7 +253,7 @@ async fn check_is_dead(
     };
     let text = format!(
         "the cluster is alive: node {node} answers, and the master is {master}. A second master \
-         with this state would take over all nodes; {instead}"
+         with this state would take over all nodes; {advice}"
     );
     Err(DaemonError::Input(text))
 }
@@ -284,7 +284,8 @@ fn certify(
     state_dir: &StateDir,
     state: &ClusterState,
     node: &Node,
-    (cluster_key, platform): (&Path, &Platform),
+    cluster_key: &Path,
+    platform: &Platform,
 ) -> Result<(), DaemonError> {
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));

@@ -53,13 +53,15 @@ impl Due {
     /// Decides from the certificate's lifetime and issuer. Never returns `Revoked`.
     pub(crate) fn of(
         lifetime: CertificateLifetime,
-        is_of_signing_authority: bool,
+        is_from_signing_ca: bool,
         now_unix_s: u64,
     ) -> Self {
-        match is_of_signing_authority {
-            false => Self::Authority,
-            true if lifetime.is_renewal_due(now_unix_s) => Self::Age,
-            true => Self::No,
+        if !is_from_signing_ca {
+            Self::Authority
+        } else if lifetime.is_renewal_due(now_unix_s) {
+            Self::Age
+        } else {
+            Self::No
         }
     }
 }
@@ -86,10 +88,10 @@ pub(crate) trait Renewer: Send + Sync {
 pub(crate) async fn keep_fresh(
     renewer: &dyn Renewer,
     platform: &Platform,
-    nudge: &Notify,
+    check_now: &Notify,
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut pause = RETRY_FIRST;
+    let mut backoff = RETRY_FIRST;
     loop {
         let outcome = tokio::select! {
             biased;
@@ -98,12 +100,12 @@ pub(crate) async fn keep_fresh(
         };
         let wait = match outcome {
             Ok(Looked::Well) => {
-                pause = RETRY_FIRST;
+                backoff = RETRY_FIRST;
                 LOOK_INTERVAL
             }
             Ok(Looked::Changed) | Err(_) => {
-                let wait = pause;
-                pause = (pause * 2).min(RETRY_MAX);
+                let wait = backoff;
+                backoff = (backoff * 2).min(RETRY_MAX);
                 wait
             }
         };
@@ -114,7 +116,7 @@ pub(crate) async fn keep_fresh(
             biased;
             () = becomes_true(&mut stop) => return,
             // The cause of the earlier failures may be gone, so reset the backoff.
-            () = nudge.notified() => pause = RETRY_FIRST,
+            () = check_now.notified() => backoff = RETRY_FIRST,
             () = platform.clock().sleep(jittered(wait, platform)) => {}
             () = expires(renewer, platform) => {}
         }
@@ -149,8 +151,8 @@ fn complain(fault: &Fault, remaining: Duration) {
 
 /// Shortens `wait` by a random amount of up to [`JITTER_PERCENT`].
 fn jittered(wait: Duration, platform: &Platform) -> Duration {
-    let less = platform.random_u64() % (JITTER_PERCENT + 1);
-    wait.mul_f64(1.0 - less as f64 / 100.0)
+    let percent = platform.random_u64() % (JITTER_PERCENT + 1);
+    wait.mul_f64(1.0 - percent as f64 / 100.0)
 }
 
 #[cfg(test)]

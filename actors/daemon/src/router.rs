@@ -47,7 +47,7 @@ impl ClusterRouter {
 
     /// Sets the link. Later calls have no effect.
     pub(crate) fn look_through(&self, link: &Arc<dyn Link>) {
-        let _looks_already = self.link.set(Arc::downgrade(link));
+        let _already_set = self.link.set(Arc::downgrade(link));
     }
 
     /// Explains to the user why no master is available.
@@ -58,13 +58,14 @@ impl ClusterRouter {
             return "this node has no copy of the log yet, and the master has not contacted it"
                 .to_owned();
         }
-        let silent: Vec<NodeUuid> =
+        let unreachable: Vec<NodeUuid> =
             voters.iter().filter(|node| !self.sees(**node)).copied().collect();
-        if 2 * (voters.len() - silent.len()) > voters.len() {
+        if 2 * (voters.len() - unreachable.len()) > voters.len() {
             return "the voting nodes are electing one".to_owned();
         }
         let state = store.snapshot();
-        let names: Vec<String> = silent.into_iter().map(|node| state.name_of_node(node)).collect();
+        let names: Vec<String> =
+            unreachable.into_iter().map(|node| state.name_of_node(node)).collect();
         let names = names.join(", ");
         let n_voters = voters.len();
         if n_voters == 1 {
@@ -91,16 +92,15 @@ impl ClusterRouter {
         };
         let was_reached =
             *self.reached.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
-        match self.sees(master) {
-            false if (was_reached || self.store.is_some()) && from.is_some() => {
-                Location::Unknown(self.why_no_master())
-            }
-            true if !was_reached => {
+        if self.sees(master) {
+            if !was_reached {
                 *self.reached.write().unwrap_or_else(PoisonError::into_inner) = Some(master);
-                self.on(master)
             }
-            _ => self.on(master),
+        } else if (was_reached || self.store.is_some()) && from.is_some() {
+            // The master connects to the Raft members, so they need not dial it.
+            return Location::Unknown(self.why_no_master());
         }
+        self.on(master)
     }
 
     /// Whether a node is this one or connected to it.
@@ -134,8 +134,8 @@ impl ClusterRouter {
 
 /// Whether the peer's certificate is revoked.
 pub(crate) fn is_revoked(revoked: &BTreeMap<HolderUuid, Revision>, peer: &Peer) -> bool {
-    let shown = peer.certificate;
-    trust::is_revoked(revoked, HolderUuid(shown.holder), Revision(shown.revision))
+    let certificate = peer.certificate;
+    trust::is_revoked(revoked, HolderUuid(certificate.holder), Revision(certificate.revision))
 }
 
 /// The effective role of a peer, on a node that has only the master's revocation list.
@@ -180,12 +180,12 @@ impl Router for ClusterRouter {
             // The node was removed or never existed.
             None if is_master || is_revoked => Role::Joiner,
             None => from.role,
-            Some(known) if known.is_witness() => Role::Node,
-            Some(known) if !known.is_to_hold_log() => {
+            Some(config) if config.is_witness() => Role::Node,
+            Some(config) if !config.is_to_hold_log() => {
                 // While it is still a Raft member it may be running a job, which never needs the
                 // `cluster` actor.
-                let acts = path.kind() != "cluster" && store.members().has(node);
-                if !acts && (is_revoked || is_master) { Role::Node } else { from.role }
+                let may_run_jobs = path.kind() != "cluster" && store.members().has(node);
+                if !may_run_jobs && (is_revoked || is_master) { Role::Node } else { from.role }
             }
             // The node was promoted again and has not received its new certificate yet.
             Some(_) if is_revoked => Role::Node,

@@ -132,8 +132,8 @@ impl Begun {
             crash_at.watch(store);
         }
         let broken = log_end::look_after(assembly, state_dir.clone(), self.change.clone());
-        let place = (*boot, self.listen);
-        let link = start_link(state_dir, &file, certificates, assembly.system(), place).await?;
+        let system = assembly.system();
+        let link = start_link(state_dir, &file, certificates, system, *boot, self.listen).await?;
         certificates.connect(assembly.system().clone(), link.clone());
         certificates.refuse(&file.distrust.revoked);
         assembly.connect(link.clone());
@@ -141,15 +141,15 @@ impl Begun {
         let bound = reached_at(link.local_addr(), &file).await?;
         let node = &file.name;
         let cluster = &file.cluster_name;
-        let listens = link.local_addr();
-        tracing::info!(%node, %cluster, address = %bound, %listens, "node is up");
+        let listen_address = link.local_addr();
+        tracing::info!(%node, %cluster, address = %bound, %listen_address, "node is up");
         // Clients take the endpoint file as a sign of readiness, so wait for a master first.
         until_known(assembly).await;
         let groups = self.groups.clone();
         let local = local_access::listen(state_dir, &file, groups, assembly.system()).await?;
         state_dir.save_endpoint(&bound.to_string())?;
-        let answering = self.metrics.map(|address| answer_metrics(address, &file, assembly));
-        let metrics = answering.transpose()?;
+        let server = self.metrics.map(|address| answer_metrics(address, &file, assembly));
+        let metrics = server.transpose()?;
         Ok(Up { file, bound, local, metrics, broken, keeping })
     }
 }
@@ -180,12 +180,13 @@ impl RunningNode {
         let (change, changed) = watch::channel(false);
         let keyring = load_keys(&state_dir, &file, &platform)?;
         let certificates = load_certificates(&state_dir, &file, &platform)?;
-        let signals = (leave.clone(), change.clone());
         let membership = NodeMembership::new(
-            (&state_dir, &file),
+            &state_dir,
+            &file,
             certificates.clone(),
             keyring.clone(),
-            signals,
+            leave.clone(),
+            change.clone(),
         );
         let next_cluster = membership.next_cluster.subscribe();
         let log = LogParts::real(state_dir.log(), file.log_in_use);
@@ -199,19 +200,19 @@ impl RunningNode {
             node_config: node_config(&state_dir, &file, crash_at, membership)?,
             leave,
         };
-        let begun =
+        let starting =
             Begun { state_dir, file, listen, groups, metrics, crash_at, platform, boot, change };
         let mut assembly = Assembly::start(parts).await?;
-        match begun.connect(&mut assembly, &certificates, keyring).await {
+        match starting.connect(&mut assembly, &certificates, keyring).await {
             Ok(up) => {
-                let Begun { state_dir, .. } = begun;
+                let Begun { state_dir, .. } = starting;
                 Ok(Self { state_dir, assembly, up, left, changed, next_cluster, lock })
             }
             Err(error) => {
                 // Release the log and the address for the next attempt.
-                if let Err(also) = assembly.stop().await {
+                if let Err(stop_error) = assembly.stop().await {
                     tracing::warn!(
-                        error = %ErrorChain(&also),
+                        error = %ErrorChain(&stop_error),
                         "could not stop the node after its failed start"
                     );
                 }
@@ -255,7 +256,7 @@ impl RunningNode {
         mut self,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<Ending, DaemonError> {
-        let ending = tokio::select! {
+        let exit = tokio::select! {
             biased;
             () = stop => Ending::Stopped,
             () = becomes_true(&mut self.left) => Ending::Left,
@@ -267,36 +268,36 @@ impl RunningNode {
                 return Err(DaemonError::LogEnded { node });
             }
         };
-        match ending {
+        match exit {
             Ending::Left => tokio::time::sleep(FAREWELL).await,
             Ending::Changed => tokio::time::sleep(CHANGE_GRACE).await,
             Ending::Stopped => {}
         }
-        self.stop(ending).await
+        self.stop(exit).await
     }
 
-    async fn stop(self, ending: Ending) -> Result<Ending, DaemonError> {
-        tracing::info!(node = %self.up.file.name, ?ending, "node is stopping");
+    async fn stop(self, exit: Ending) -> Result<Ending, DaemonError> {
+        tracing::info!(node = %self.up.file.name, ?exit, "node is stopping");
         self.up.keeping.send_replace(true);
         drop(self.up.metrics);
-        let has_ended = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
+        let is_destroyed = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
         self.assembly.stop().await?;
         if let Some(local) = self.up.local {
             local.close().await;
         }
-        if has_ended {
+        if is_destroyed {
             free_shared_directory(&self.up.file);
         }
-        if ending == Ending::Left {
+        if exit == Ending::Left {
             let aside = self.state_dir.retire(self.up.file.cluster)?;
             tracing::info!(aside = %aside.display(), "left the cluster; its state was moved aside");
         }
         let token = self.next_cluster.borrow().clone();
-        if let Some(token) = token.filter(|_| ending == Ending::Changed) {
+        if let Some(token) = token.filter(|_| exit == Ending::Changed) {
             drop(self.lock);
             crate::join::move_over(&self.state_dir, &token, self.up.file.address).await;
         }
-        Ok(ending)
+        Ok(exit)
     }
 }
 
@@ -386,22 +387,22 @@ fn keep_certificates(
     link: &Arc<QuicLink>,
     platform: &Platform,
 ) -> watch::Sender<bool> {
-    let (ends, stop) = watch::channel(false);
+    let (stop_tx, stop) = watch::channel(false);
     let own_authority = keyring.clone().zip(assembly.store().cloned());
     if let (Some(store), Some(keyring)) = (assembly.store(), keyring) {
-        let following = follow_trust(certificates.clone(), store.clone(), stop.clone());
-        drop(assembly.system().spawn_task(following));
-        let keeping = keep_key(certificates.clone(), keyring, store.clone(), stop.clone());
-        drop(assembly.system().spawn_task(keeping));
+        let trust_task = follow_trust(certificates.clone(), store.clone(), stop.clone());
+        drop(assembly.system().spawn_task(trust_task));
+        let key_task = keep_key(certificates.clone(), keyring, store.clone(), stop.clone());
+        drop(assembly.system().spawn_task(key_task));
     }
-    let nudging = nudge_when_connected(link.events(), certificates.clone(), stop.clone());
-    drop(assembly.system().spawn_task(nudging));
+    let connect_task = nudge_when_connected(link.events(), certificates.clone(), stop.clone());
+    drop(assembly.system().spawn_task(connect_task));
     let renewer = NodeRenewer { certificates: certificates.clone(), own_authority };
     let platform = platform.clone();
     drop(assembly.system().spawn_task(async move {
         keep_fresh(&renewer, &platform, &renewer.certificates.nudge, stop).await;
     }));
-    ends
+    stop_tx
 }
 
 /// Applies changes of the replicated trust settings as soon as they are committed.
@@ -411,7 +412,7 @@ async fn follow_trust(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut revision = store.revision_watch();
-    let mut followed = None;
+    let mut applied = None;
     loop {
         revision.borrow_and_update();
         let state = store.snapshot();
@@ -420,9 +421,9 @@ async fn follow_trust(
         }
         logging::know(state.clone());
         let trust = state.trust.clone();
-        if followed.as_ref() != Some(&trust) {
+        if applied.as_ref() != Some(&trust) {
             match certificates.follow(&trust, state.revision).await {
-                Ok(is_followed) => followed = is_followed.then_some(trust),
+                Ok(is_applied) => applied = is_applied.then_some(trust),
                 Err(fault) => {
                     tracing::error!(
                         fault = fault.one_line(),
@@ -449,13 +450,13 @@ async fn keep_key(
     let mut revision = store.revision_watch();
     loop {
         revision.borrow_and_update();
-        let present = store.snapshot().trust.key_generation;
+        let current = store.snapshot().trust.key_generation;
         // The leader creates keys, so it has them before the log does. A witness gets no key.
-        let leads = matches!(*store.leadership().borrow(), Leadership::Leader);
-        let fetched = if leads || witness::is_witness(&store) {
+        let is_leader = matches!(*store.leadership().borrow(), Leadership::Leader);
+        let fetched = if is_leader || witness::is_witness(&store) {
             Ok(())
         } else {
-            certificates.fetch_key(&keyring, present).await
+            certificates.fetch_key(&keyring, current).await
         };
         if let Err(fault) = &fetched {
             tracing::debug!(fault = fault.one_line(), "the cluster key has not been received yet");
@@ -497,7 +498,8 @@ async fn start_link(
     file: &NodeFile,
     certificates: &Certificates,
     system: &System,
-    (boot, listen): (BootId, Option<SocketAddr>),
+    boot: BootId,
+    listen: Option<SocketAddr>,
 ) -> Result<Arc<QuicLink>, DaemonError> {
     let dir = state_dir.identity()?;
     let failed = |source| DaemonError::from(state_dir.identity_error(source));

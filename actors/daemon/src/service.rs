@@ -27,12 +27,12 @@ pub fn stopping_for(time: Duration, n_guests: usize) {
 /// Starts sending watchdog heartbeats if the service manager expects them. They are sent from the
 /// control actors' thread, so they stop if that thread hangs.
 pub fn keep_alive(system: &System) {
-    let Some(patience) = sd_notify::watchdog_enabled() else { return };
+    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     let clock = system.platform().clock().clone();
     drop(system.spawn_task(async move {
         loop {
             tell(&[NotifyState::Watchdog]);
-            clock.sleep(patience / 2).await;
+            clock.sleep(timeout / 2).await;
         }
     }));
 }

@@ -56,11 +56,11 @@ impl Keyring {
     ///
     /// # Errors
     /// [`SignError`] if the key is malformed or cannot be written.
-    pub fn accept_key(&self, handed: &ClusterKeyHanded) -> Result<(), SignError> {
-        let key = ClusterKey::from_bytes(&handed.key).map_err(|error| refused(&error))?;
+    pub fn accept_key(&self, received: &ClusterKeyHanded) -> Result<(), SignError> {
+        let key = ClusterKey::from_bytes(&received.key).map_err(|error| refused(&error))?;
         self.keep(|keys| {
-            keys.insert(handed.generation.0, key);
-            keys.retain(|generation, _| *generation >= handed.generation.0);
+            keys.insert(received.generation.0, key);
+            keys.retain(|generation, _| *generation >= received.generation.0);
         })
     }
 
@@ -101,8 +101,8 @@ impl Keyring {
     ) -> Result<SealedSecret, SignError> {
         let mut nonce = [0; NONCE_BYTES];
         self.platform.fill_random(&mut nonce);
-        let place = self.place(generation, name);
-        let sealed = self.key(generation)?.seal(nonce, &place, secret);
+        let associated_data = self.place(generation, name);
+        let sealed = self.key(generation)?.seal(nonce, &associated_data, secret);
         let sealed = sealed.map_err(|error| refused(&error))?;
         Ok(SealedSecret { generation, nonce: nonce.to_vec(), sealed })
     }
@@ -112,9 +112,9 @@ impl Keyring {
             .secrets
             .get(name)
             .ok_or_else(|| SignError { reason: format!("there is no secret {name} in the log") })?;
-        let place = self.place(secret.generation, name);
+        let associated_data = self.place(secret.generation, name);
         self.key(secret.generation)?
-            .open(&secret.nonce, &place, &secret.sealed)
+            .open(&secret.nonce, &associated_data, &secret.sealed)
             .map_err(|error| SignError { reason: format!("secret {name}: {error}") })
     }
 
@@ -157,15 +157,15 @@ impl CertificateSigner for Keyring {
         let record = record_of(&authority, String::new());
         let name = SecretName::authority(&record.fingerprint);
         let pem = authority.to_pem();
-        let present = state.trust.key_generation;
-        let sealing = if present == KeyGeneration::default() {
-            let next = present.next();
+        let current = state.trust.key_generation;
+        let sealing = if current == KeyGeneration::default() {
+            let next = current.next();
             self.key_to_come(next)?;
             let secrets =
                 BTreeMap::from([(name.clone(), self.seal_as(next, &name, pem.as_bytes())?)]);
-            TrustChange::KeyRotate { expected: present, secrets }
+            TrustChange::KeyRotate { expected: current, secrets }
         } else {
-            let secret = self.seal_as(present, &name, pem.as_bytes())?;
+            let secret = self.seal_as(current, &name, pem.as_bytes())?;
             TrustChange::SecretSet { name, secret }
         };
         Ok(vec![sealing, TrustChange::AuthorityFound(record)])
@@ -178,8 +178,8 @@ impl CertificateSigner for Keyring {
         }
         self.signing(state)?;
         self.dir.remove_authority().map_err(|error| refused(&error))?;
-        let present = state.trust.key_generation;
-        self.keep(|keys| keys.retain(|generation, _| *generation >= present.0))
+        let current = state.trust.key_generation;
+        self.keep(|keys| keys.retain(|generation, _| *generation >= current.0))
     }
 
     fn sign(
@@ -192,13 +192,13 @@ impl CertificateSigner for Keyring {
         let (authority, record) = self.signing(state)?;
         let issued = authority.issue(csr_der, role, id, self.now_unix_s());
         let mut chain = issued.map_err(|error| refused(&error))?;
-        let replaces_another = state.trust.other.is_some() || state.trust.retiring.is_some();
-        if replaces_another && !record.cross_certificate.is_empty() {
+        let is_rotating = state.trust.other.is_some() || state.trust.retiring.is_some();
+        if is_rotating && !record.cross_certificate.is_empty() {
             let cross = Trust::from_pem(self.cluster, &record.cross_certificate);
             let cross = cross.map_err(|error| refused(&error))?.authorities;
             // Insert it before the CA's own certificate, which comes last by convention.
-            let at = chain.len().saturating_sub(1);
-            chain.splice(at..at, cross.iter().map(|der| der.to_vec()));
+            let index = chain.len().saturating_sub(1);
+            chain.splice(index..index, cross.iter().map(|der| der.to_vec()));
         }
         Ok(chain)
     }
@@ -207,11 +207,11 @@ impl CertificateSigner for Keyring {
         &self,
         state: &ClusterState,
     ) -> Result<(AuthorityRecord, SealedSecret), SignError> {
-        let (present, _) = self.signing(state)?;
+        let (current, _) = self.signing(state)?;
         let now = self.now_unix_s();
         let successor =
             CertificateAuthority::create(self.cluster, now).map_err(|error| refused(&error))?;
-        let cross = present.cross_certify(&successor, now).map_err(|error| refused(&error))?;
+        let cross = current.cross_certify(&successor, now).map_err(|error| refused(&error))?;
         let cross = Trust { cluster: self.cluster, authorities: vec![cross], retiring: None };
         let record = record_of(&successor, cross.to_pem());
         let name = SecretName::authority(&record.fingerprint);

@@ -190,12 +190,12 @@ impl StateDir {
     /// [`StateDirError::File`] if the list cannot be read or written.
     pub fn write_storage_paths(&self, file: &NodeFile) -> Result<(), StateDirError> {
         let path = self.storage_paths();
-        let written = match std::fs::read_to_string(&path) {
+        let existing = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            written => written.map_err(|source| self.failed("read", &path, source))?,
+            existing => existing.map_err(|source| self.failed("read", &path, source))?,
         };
         let directories = [file.file_storage_dir.as_str(), file.shared_file_storage_dir.as_str()];
-        let text = AllowedPaths::text(&written, directories);
+        let text = AllowedPaths::text(&existing, directories);
         durable::write(&path, text.as_bytes()).map_err(|source| self.failed("write", &path, source))
     }
 
@@ -218,34 +218,34 @@ impl StateDir {
     /// [`StateDirError::File`] if it cannot be created or permissions cannot be set.
     pub fn open_socket_dir(&self, is_shared: bool) -> Result<(), StateDirError> {
         use std::os::unix::fs::PermissionsExt;
-        let set = |path: &Path, mode| {
+        let chmod = |path: &Path, mode| {
             std::fs::set_permissions(path, PermissionsExt::from_mode(mode))
                 .map_err(|source| self.failed("set the permissions of", path, source))
         };
         let dir = self.0.join("socket");
         durable::create_dir(&dir).map_err(|source| self.failed("create", &dir, source))?;
         if !is_shared {
-            set(&dir, 0o700)?;
-            return set(&self.0, 0o700);
+            chmod(&dir, 0o700)?;
+            return chmod(&self.0, 0o700);
         }
         for name in self.entries()? {
             let path = self.0.join(&name);
-            let found = std::fs::symlink_metadata(&path)
+            let metadata = std::fs::symlink_metadata(&path)
                 .map_err(|source| self.failed("examine", &path, source))?;
-            let mode = found.permissions().mode() & 0o7777;
-            if !found.is_symlink() && mode & 0o077 != 0 && path != dir {
-                set(&path, mode & !0o077)?;
+            let mode = metadata.permissions().mode() & 0o7777;
+            if !metadata.is_symlink() && mode & 0o077 != 0 && path != dir {
+                chmod(&path, mode & !0o077)?;
             }
         }
-        set(&dir, 0o711)?;
-        set(&self.0, 0o711)
+        chmod(&dir, 0o711)?;
+        chmod(&self.0, 0o711)
     }
 
     fn entries(&self) -> Result<Vec<String>, StateDirError> {
-        let read = |source| self.failed("read", &self.0, source);
-        let listed = std::fs::read_dir(&self.0).map_err(read)?;
-        let names = listed.map(|entry| {
-            let entry = entry.map_err(read)?;
+        let read_error = |source| self.failed("read", &self.0, source);
+        let entries = std::fs::read_dir(&self.0).map_err(read_error)?;
+        let names = entries.map(|entry| {
+            let entry = entry.map_err(read_error)?;
             Ok(entry.file_name().to_string_lossy().into_owned())
         });
         names.collect()
@@ -497,8 +497,9 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError::File`] if it cannot be renamed.
     pub fn first_log_is_made(&self) -> Result<(), StateDirError> {
-        let made = self.log_in_making();
-        durable::rename(&made, &self.log()).map_err(|source| self.failed("rename", &made, source))
+        let staging = self.log_in_making();
+        durable::rename(&staging, &self.log())
+            .map_err(|source| self.failed("rename", &staging, source))
     }
 
     /// The staging directory in which a recovery or a new cluster builds its log.
@@ -527,9 +528,10 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError::File`] if it cannot be renamed.
     pub fn log_is_made(&self) -> Result<(), StateDirError> {
-        let made = self.log_in_making();
-        let whole = self.0.join(RECOVERED_LOG);
-        durable::rename(&made, &whole).map_err(|source| self.failed("rename", &made, source))
+        let staging = self.log_in_making();
+        let recovered = self.0.join(RECOVERED_LOG);
+        durable::rename(&staging, &recovered)
+            .map_err(|source| self.failed("rename", &staging, source))
     }
 
     /// Replaces the old log with a recovered one, if there is one, and returns the old log's new

@@ -13,12 +13,12 @@ mod submit_and_watch;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_runs_in_another_program_and_clients_talk_to_it() {
-    let place = tempfile::tempdir().expect("a place");
-    let seen = embedded_node::run(place.path()).await.expect("runs");
-    assert_eq!(seen, "web1.example running");
+    let dir = tempfile::tempdir().expect("a directory");
+    let summary = embedded_node::run(dir.path()).await.expect("runs");
+    assert_eq!(summary, "web1.example running");
 
     // Reuse the state directory for the client example.
-    let state_dir = StateDir::new(place.path().join("state"));
+    let state_dir = StateDir::new(dir.path().join("state"));
     let listen = Some("127.0.0.1:0".parse().expect("an address"));
     let options = NodeOptions { listen, ..NodeOptions::new(state_dir.clone()) };
     let node = RunningNode::start(options).await.expect("starts again");

@@ -13,13 +13,13 @@ use prometheus_client::registry::Registry;
 use super::page::gauge;
 
 /// Registers the wait times since the daemon started and the current lock counts.
-pub(super) fn add(seen: &LockWaitsSeen, registry: &mut Registry) {
-    let histogram = WaitHistogram(seen.clone());
+pub(super) fn add(stats: &LockWaitsSeen, registry: &mut Registry) {
+    let histogram = WaitHistogram(stats.clone());
     let help = "Time that jobs waited for locks while this node was the master";
     registry.register("lock_wait_seconds", help, histogram);
-    gauge(registry, ("lock_waiters", "Jobs currently waiting for locks"), seen.waiting);
+    gauge(registry, "lock_waiters", "Jobs currently waiting for locks", stats.waiting);
     let help = "Locks currently held on the master, counted once per job";
-    gauge(registry, ("locks_granted", help), seen.held);
+    gauge(registry, "locks_granted", help, stats.held);
 }
 
 #[derive(Debug)]
@@ -27,10 +27,10 @@ struct WaitHistogram(LockWaitsSeen);
 
 impl EncodeMetric for WaitHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), fmt::Error> {
-        let end =
+        let upper_bound =
             |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());
         let buckets: Vec<(f64, u64)> =
-            self.0.grants.iter().map(|(bound, count)| (end(*bound), *count)).collect();
+            self.0.grants.iter().map(|(bound, count)| (upper_bound(*bound), *count)).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
         let sum = self.0.waited.as_secs_f64();
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
@@ -48,8 +48,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_classes_add_up_to_the_count() {
-        let seen = LockWaitsSeen {
+    fn the_buckets_add_up_to_the_count() {
+        let stats = LockWaitsSeen {
             grants: vec![
                 (Some(Duration::from_millis(1)), 5),
                 (Some(Duration::from_secs(1)), 2),
@@ -60,7 +60,7 @@ mod tests {
             held: 7,
         };
         let mut registry = Registry::with_prefix("gantry");
-        add(&seen, &mut registry);
+        add(&stats, &mut registry);
         let mut text = String::new();
         encode(&mut text, &registry).expect("written");
         for line in [
@@ -73,7 +73,7 @@ mod tests {
             "gantry_lock_waiters 3",
             "gantry_locks_granted 7",
         ] {
-            assert!(text.lines().any(|told| told == line), "{line}: {text}");
+            assert!(text.lines().any(|actual| actual == line), "{line}: {text}");
         }
     }
 }

@@ -48,12 +48,12 @@ struct OfInstance {
 /// Renders all metrics in the OpenMetrics text format.
 pub(super) fn page(sources: &Sources) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("gantry");
-    let about = Info::new(vec![
+    let info = Info::new(vec![
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
         ("node", sources.node_name.clone()),
         ("cluster", sources.cluster_name.clone()),
     ]);
-    registry.register("daemon", "The program and where it runs", about);
+    registry.register("daemon", "The program and where it runs", info);
     add_process(&mut registry);
     add_actors(sources, &mut registry);
     add_links(sources, &mut registry);
@@ -63,7 +63,7 @@ pub(super) fn page(sources: &Sources) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-pub(super) fn gauge(registry: &mut Registry, (name, help): (&str, &str), value: u64) {
+pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let gauge = Gauge::<i64>::default();
     gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
     registry.register(name, help, gauge);
@@ -72,7 +72,7 @@ pub(super) fn gauge(registry: &mut Registry, (name, help): (&str, &str), value: 
 fn add_process(registry: &mut Registry) {
     // Omit the metric if it cannot be read.
     if let Ok(bytes) = own_memory_bytes() {
-        gauge(registry, ("memory_bytes", "Resident memory of the daemon"), bytes);
+        gauge(registry, "memory_bytes", "Resident memory of the daemon", bytes);
     }
 }
 
@@ -82,13 +82,13 @@ fn add_actors(sources: &Sources, registry: &mut Registry) {
     // Gauges rather than counters, because the sums drop when an actor stops.
     let [handled, restarts, stalls] = [(); 3].map(|()| Family::<OfKind, Gauge>::default());
     for actor in sources.system.actors() {
-        let of = OfKind { kind: actor.kind.to_owned() };
-        actors.get_or_create(&of).inc();
+        let labels = OfKind { kind: actor.kind.to_owned() };
+        actors.get_or_create(&labels).inc();
         let messages = i64::try_from(actor.mailbox_messages).unwrap_or(i64::MAX);
-        waiting.get_or_create(&of).inc_by(messages);
-        handled.get_or_create(&of).inc_by(i64::try_from(actor.handled).unwrap_or(i64::MAX));
-        restarts.get_or_create(&of).inc_by(i64::from(actor.restarts));
-        stalls.get_or_create(&of).inc_by(i64::from(actor.stalls));
+        waiting.get_or_create(&labels).inc_by(messages);
+        handled.get_or_create(&labels).inc_by(i64::try_from(actor.handled).unwrap_or(i64::MAX));
+        restarts.get_or_create(&labels).inc_by(i64::from(actor.restarts));
+        stalls.get_or_create(&labels).inc_by(i64::from(actor.stalls));
     }
     registry.register("actors", "Live actors", actors);
     registry.register("mailbox_messages", "Messages waiting to be handled", waiting);
@@ -107,16 +107,18 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
     // Skip clients: each has its own ID and would create a new time series.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
         // Only Raft members know the names of other nodes.
-        let name =
-            sources.store.as_ref().map(|it| it.snapshot().name_of_node(link.peer.node.into()));
+        let name = sources
+            .store
+            .as_ref()
+            .map(|store| store.snapshot().name_of_node(link.peer.node.into()));
         let peer = name.unwrap_or_else(|| link.peer.node.to_string());
-        let of = OfPeer { peer, role: link.peer.role.to_string() };
-        up.get_or_create(&of).set(1);
+        let labels = OfPeer { peer, role: link.peer.role.to_string() };
+        up.get_or_create(&labels).set(1);
         if let Some(counts) = link.counts {
-            rtt.get_or_create(&of).set(counts.rtt.as_secs_f64());
-            sent.get_or_create(&of).inc_by(counts.sent_bytes);
-            received.get_or_create(&of).inc_by(counts.received_bytes);
-            lost.get_or_create(&of).inc_by(counts.lost_packets);
+            rtt.get_or_create(&labels).set(counts.rtt.as_secs_f64());
+            sent.get_or_create(&labels).inc_by(counts.sent_bytes);
+            received.get_or_create(&labels).inc_by(counts.received_bytes);
+            lost.get_or_create(&labels).inc_by(counts.lost_packets);
         }
     }
     registry.register("link_up", "Nodes that are connected", up);
@@ -137,12 +139,12 @@ fn is_node(role: Role) -> bool {
 /// Adds the flush count and time of the log. The ratio of their rates is the mean flush latency,
 /// which every change has to wait for.
 fn add_flushes(store: &Store, registry: &mut Registry) {
-    let (count, took) = store.flushes();
+    let (count, elapsed) = store.flushes();
     let flushes = Counter::<u64>::default();
     flushes.inc_by(count);
     registry.register("log_flushes", "Transactions of the log that the disk has flushed", flushes);
     let seconds = Counter::<f64, AtomicU64>::default();
-    seconds.inc_by(took.as_secs_f64());
+    seconds.inc_by(elapsed.as_secs_f64());
     registry.register("log_flush_seconds", "Time spent flushing the log", seconds);
 }
 
@@ -150,17 +152,13 @@ fn add_flushes(store: &Store, registry: &mut Registry) {
 fn add_state(sources: &Sources, registry: &mut Registry) {
     let Some(store) = &sources.store else { return };
     let state = store.snapshot();
-    let leads = matches!(*store.leadership().borrow(), gantry_store::Leadership::Leader);
-    gauge(registry, ("is_master", "Whether this node is the master"), u64::from(leads));
-    gauge(
-        registry,
-        ("log_revision", "The last entry of the log that is applied"),
-        state.revision.0,
-    );
+    let is_leader = matches!(*store.leadership().borrow(), gantry_store::Leadership::Leader);
+    gauge(registry, "is_master", "Whether this node is the master", u64::from(is_leader));
+    gauge(registry, "log_revision", "The last entry of the log that is applied", state.revision.0);
     add_flushes(store, registry);
     lock_waits::add(&sources.lock_waits.seen(), registry);
-    gauge(registry, ("instances", "Instances of the cluster"), state.instances.len() as u64);
-    gauge(registry, ("nodes", "Nodes of the cluster"), state.nodes.len() as u64);
+    gauge(registry, "instances", "Instances of the cluster", state.instances.len() as u64);
+    gauge(registry, "nodes", "Nodes of the cluster", state.nodes.len() as u64);
     let jobs = Family::<OfState, Gauge>::default();
     for status in JobStatus::ALL {
         jobs.get_or_create(&OfState { state: status.as_str().to_owned() }).set(0);
@@ -170,10 +168,10 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     }
     registry.register("jobs", "Jobs that are not archived, by their status in the log", jobs);
     let held: usize = state.locks.values().map(|locks| locks.len()).sum();
-    gauge(registry, ("locks_held", "Locks of jobs, as recorded in the log"), held as u64);
+    gauge(registry, "locks_held", "Locks of jobs, as recorded in the log", held as u64);
     let guests = Family::<OfState, Gauge>::default();
     for guest in state.guests.values() {
-        let word = match guest.last.state {
+        let label = match guest.last.state {
             Some(GuestState::Running) => "running",
             Some(GuestState::Paused | GuestState::Arriving) => "paused",
             Some(GuestState::Moved) => "moved",
@@ -181,35 +179,36 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
             Some(GuestState::Shutdown) => "shutdown",
             None => "none",
         };
-        guests.get_or_create(&OfState { state: word.to_owned() }).inc();
+        guests.get_or_create(&OfState { state: label.to_owned() }).inc();
     }
     registry.register("guests", "Guests of the cluster, by their last transition", guests);
-    add_instances(sources, store, leads, registry);
+    add_instances(sources, store, is_leader, registry);
 }
 
 /// Only the master is connected to all nodes, so only its metrics show a dead node immediately.
-fn add_instances(sources: &Sources, store: &Store, leads: bool, registry: &mut Registry) {
+fn add_instances(sources: &Sources, store: &Store, is_leader: bool, registry: &mut Registry) {
     let state = store.snapshot();
     let peers = sources.system.link().map(|link| link.peers()).unwrap_or_default();
     let is_up = |node: NodeUuid| {
         let is_connected = || {
-            sources.system.node() == node.into() || peers.iter().any(|it| it.node == node.into())
+            sources.system.node() == node.into()
+                || peers.iter().any(|peer| peer.node == node.into())
         };
-        state.nodes.get(&node).is_some_and(|node| !node.offline) && (!leads || is_connected())
+        state.nodes.get(&node).is_some_and(|node| !node.offline) && (!is_leader || is_connected())
     };
-    let [running, wanted] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
+    let [running, admin_up] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
     for instance in state.instances.values() {
-        let of = OfInstance {
+        let labels = OfInstance {
             name: instance.name.to_string(),
             node: state.name_of_node(instance.primary),
         };
         let last = state.last_transition(instance.uuid).and_then(|last| last.state);
-        let runs = last == Some(GuestState::Running) && is_up(instance.primary);
-        running.get_or_create(&of).set(runs.into());
-        wanted.get_or_create(&of).set((instance.admin_state == AdminState::Up).into());
+        let is_running = last == Some(GuestState::Running) && is_up(instance.primary);
+        running.get_or_create(&labels).set(is_running.into());
+        admin_up.get_or_create(&labels).set((instance.admin_state == AdminState::Up).into());
     }
     registry.register("instance_running", "Whether the guest runs on a node that is up", running);
-    registry.register("instance_admin_up", "Whether the instance should be running", wanted);
+    registry.register("instance_admin_up", "Whether the instance should be running", admin_up);
 }
 
 #[cfg(test)]
@@ -217,9 +216,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_has_each_number_with_its_type_and_help() {
+    fn each_metric_has_its_type_and_help() {
         let mut registry = Registry::with_prefix("gantry");
-        gauge(&mut registry, ("nodes", "Nodes of the cluster"), 3);
+        gauge(&mut registry, "nodes", "Nodes of the cluster", 3);
         add_process(&mut registry);
         let mut text = String::new();
         encode(&mut text, &registry).expect("written");

@@ -75,7 +75,7 @@ async fn serve(listener: std::net::TcpListener, sources: Arc<Sources>) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
-    let seats = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -85,11 +85,11 @@ async fn serve(listener: std::net::TcpListener, sources: Arc<Sources>) {
                 continue;
             }
         };
-        let Ok(seat) = seats.clone().try_acquire_owned() else { continue };
+        let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
         let sources = sources.clone();
         drop(sources.system.clone().spawn_task(async move {
             answer(stream, sources).await;
-            drop(seat);
+            drop(permit);
         }));
     }
 }
@@ -118,11 +118,13 @@ async fn respond(
         return Ok(plain(StatusCode::METHOD_NOT_ALLOWED, "only GET\n"));
     }
     let platform = sources.system.platform().clone();
-    let until = platform.clock().now() + REQUEST_TIME_MAX;
-    let made = platform
-        .blocking(BlockingClass::Quick, "metrics", "the collector", until, move || page(&sources))
+    let deadline = platform.clock().now() + REQUEST_TIME_MAX;
+    let rendered = platform
+        .blocking(BlockingClass::Quick, "metrics", "the collector", deadline, move || {
+            page(&sources)
+        })
         .await;
-    Ok(match made {
+    Ok(match rendered {
         Ok(Ok(text)) => {
             let mut response = Response::new(Full::new(Bytes::from(text)));
             response.headers_mut().insert(CONTENT_TYPE, TEXT.parse().expect("a plain text"));

@@ -55,21 +55,21 @@ impl Node {
         self.platform.clock().wall().as_secs()
     }
 
-    fn see<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(&mut self.state.lock().expect("no panic inside"))
+    fn see<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
+        action(&mut self.state.lock().expect("no panic inside"))
     }
 
-    async fn run_for(&self, nudge: &Notify, time: Duration) {
-        let (_ends, stop) = watch::channel(false);
-        let keeping = keep_fresh(self, &self.platform, nudge, stop);
-        drop(tokio::time::timeout(time, keeping).await);
+    async fn run_for(&self, check_now: &Notify, time: Duration) {
+        let (_stop_tx, stop) = watch::channel(false);
+        let renewal = keep_fresh(self, &self.platform, check_now, stop);
+        drop(tokio::time::timeout(time, renewal).await);
     }
 }
 
 impl Renewer for Node {
     fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>> {
         let now = self.now();
-        let looked = self.see(|state| {
+        let outcome = self.see(|state| {
             state.looks += 1;
             if now < state.away_until {
                 return Err(Fault::new(FaultCode::NotDelivered, "no master"));
@@ -81,12 +81,12 @@ impl Renewer for Node {
             state.renewed_at.push(now);
             Ok(Looked::Changed)
         });
-        async move { looked }.boxed()
+        async move { outcome }.boxed()
     }
 
     fn remaining(&self) -> Duration {
-        let ends = self.see(|state| state.lifetime.not_after_unix_s);
-        Duration::from_secs(ends.saturating_sub(self.now()))
+        let expiry = self.see(|state| state.lifetime.not_after_unix_s);
+        Duration::from_secs(expiry.saturating_sub(self.now()))
     }
 }
 
@@ -95,60 +95,64 @@ fn days(days: u64) -> Duration {
 }
 
 #[test]
-fn a_node_renews_in_time_again_and_again() {
+fn a_node_renews_in_time_repeatedly() {
     simulate(async {
         let node = Node::new();
-        let begun = node.now();
+        let started_at = node.now();
         node.run_for(&Notify::new(), days(3 * LIFETIME_DAYS)).await;
         let renewed_at = node.see(|state| state.renewed_at.clone());
         assert_eq!(renewed_at.len(), 4, "each after two thirds of its life: {renewed_at:?}");
         let due = LIFETIME_DAYS * DAY_S / 3 * 2;
-        let first = renewed_at[0] - begun;
+        let first = renewed_at[0] - started_at;
         assert!((due..=due + LOOK_INTERVAL.as_secs()).contains(&first), "{first}");
     });
 }
 
 #[test]
-fn a_node_without_a_master_asks_again_and_again_but_not_often() {
+fn a_node_without_a_master_retries_with_backoff() {
     simulate(async {
         let node = Node::new();
-        let back = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
-        node.see(|state| state.away_until = back);
+        let back_at = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
+        node.see(|state| state.away_until = back_at);
         node.run_for(&Notify::new(), days(LIFETIME_DAYS)).await;
-        let (looks, renewed_at) = node.see(|state| (state.looks, state.renewed_at.clone()));
+        let (n_checks, renewed_at) = node.see(|state| (state.looks, state.renewed_at.clone()));
         assert_eq!(renewed_at.len(), 1, "on the last day");
-        assert!(renewed_at[0] < back + RETRY_MAX.as_secs(), "soon after the master was back");
-        let most = LIFETIME_DAYS * DAY_S / (RETRY_MAX.as_secs() * 8 / 10) + 100;
-        assert!(looks <= most, "{looks} looks, at most {most}");
+        assert!(renewed_at[0] < back_at + RETRY_MAX.as_secs(), "soon after the master was back");
+        let checks_max = LIFETIME_DAYS * DAY_S / (RETRY_MAX.as_secs() * 8 / 10) + 100;
+        assert!(n_checks <= checks_max, "{n_checks} checks, at most {checks_max}");
     });
 }
 
 #[test]
-fn a_nudge_makes_it_look_at_once() {
+fn a_notification_triggers_an_immediate_check() {
     simulate(async {
         let node = Node::new();
-        let nudge = Notify::new();
-        node.run_for(&nudge, Duration::from_secs(60)).await;
+        let check_now = Notify::new();
+        node.run_for(&check_now, Duration::from_secs(60)).await;
         assert_eq!(node.see(|state| state.looks), 1);
-        nudge.notify_one();
-        node.run_for(&nudge, Duration::from_secs(60)).await;
-        assert_eq!(node.see(|state| state.looks), 3, "at the start, and for the nudge");
+        check_now.notify_one();
+        node.run_for(&check_now, Duration::from_secs(60)).await;
+        assert_eq!(node.see(|state| state.looks), 3, "at each start, and for the notification");
     });
 }
 
 #[test]
-fn a_nudge_that_comes_too_early_is_not_followed_by_a_long_pause() {
+fn a_notification_resets_the_backoff() {
     simulate(async {
         let node = Node::new();
-        let nudge = Notify::new();
-        let back = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
-        node.see(|state| state.away_until = back);
+        let check_now = Notify::new();
+        let back_at = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
+        node.see(|state| state.away_until = back_at);
         let too_early = async {
-            tokio::time::sleep(Duration::from_secs(back - node.now() - 1)).await;
-            nudge.notify_one();
+            tokio::time::sleep(Duration::from_secs(back_at - node.now() - 1)).await;
+            check_now.notify_one();
         };
-        tokio::join!(node.run_for(&nudge, days(LIFETIME_DAYS)), too_early);
+        tokio::join!(node.run_for(&check_now, days(LIFETIME_DAYS)), too_early);
         let renewed_at = node.see(|state| state.renewed_at[0]);
-        assert!(renewed_at <= back + 4 * RETRY_FIRST.as_secs().max(1), "{}", renewed_at - back);
+        assert!(
+            renewed_at <= back_at + 4 * RETRY_FIRST.as_secs().max(1),
+            "{}",
+            renewed_at - back_at
+        );
     });
 }

@@ -25,15 +25,15 @@ impl Rig {
     /// Starts with the CA in a file, as after `init`.
     fn new() -> Self {
         let platform = Platform::simulated(5);
-        let rig = Self {
+        let fixture = Self {
             dir: tempfile::tempdir().expect("a directory"),
             platform,
             state: cluster_of_one(),
         };
-        let now = rig.platform.clock().wall().as_secs();
+        let now = fixture.platform.clock().wall().as_secs();
         let authority = CertificateAuthority::create(CLUSTER, now).expect("an authority");
-        rig.identity().save_authority(&authority).expect("stored");
-        rig
+        fixture.identity().save_authority(&authority).expect("stored");
+        fixture
     }
 
     fn identity(&self) -> IdentityDir {
@@ -46,12 +46,12 @@ impl Rig {
 
     /// Starts with the CA sealed in the log, as after the first master term has begun.
     fn founded() -> Self {
-        let mut rig = Self::new();
-        let keyring = rig.keyring();
-        let changes = keyring.found(&rig.state).expect("an authority");
-        rig.change(changes);
-        keyring.settled(&rig.state).expect("it can be opened");
-        rig
+        let mut fixture = Self::new();
+        let keyring = fixture.keyring();
+        let changes = keyring.found(&fixture.state).expect("an authority");
+        fixture.change(changes);
+        keyring.settled(&fixture.state).expect("it can be opened");
+        fixture
     }
 
     fn change(&mut self, changes: Vec<TrustChange>) {
@@ -87,8 +87,8 @@ fn cluster_of_one() -> ClusterState {
     state
 }
 
-fn key_file(rig: &Rig) -> std::path::PathBuf {
-    rig.identity().path().join("cluster.key")
+fn key_file(fixture: &Rig) -> std::path::PathBuf {
+    fixture.identity().path().join("cluster.key")
 }
 
 fn mode(path: &Path) -> u32 {
@@ -97,100 +97,103 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn an_authority_in_a_file_goes_into_the_log_and_the_file_away() {
+fn the_ca_moves_from_its_file_into_the_log() {
     simulate(async {
-        let rig = Rig::founded();
-        assert!(rig.identity().load_authority(CLUSTER).expect("readable").is_none());
-        assert_eq!(mode(&key_file(&rig)), 0o600);
-        assert!(rig.state.trust.signing.is_some());
-        // The next daemon of the node certifies with what the log has.
-        let keyring = rig.keyring();
-        assert_eq!(keyring.found(&rig.state).expect("nothing to do"), []);
-        let credentials = rig.certify(&keyring).expect("a certificate");
-        let by = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
-        assert_eq!(by, rig.state.trust.signing.as_ref().map(|signing| signing.fingerprint.clone()));
+        let fixture = Rig::founded();
+        assert!(fixture.identity().load_authority(CLUSTER).expect("readable").is_none());
+        assert_eq!(mode(&key_file(&fixture)), 0o600);
+        assert!(fixture.state.trust.signing.is_some());
+        // After a restart, the node signs with the CA from the log.
+        let keyring = fixture.keyring();
+        assert_eq!(keyring.found(&fixture.state).expect("nothing to do"), []);
+        let credentials = fixture.certify(&keyring).expect("a certificate");
+        let issuer = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
+        assert_eq!(
+            issuer,
+            fixture.state.trust.signing.as_ref().map(|signing| signing.fingerprint.clone())
+        );
     });
 }
 
 #[test]
-fn an_authority_that_is_not_in_the_log_yet_stays_in_its_file() {
+fn the_ca_file_is_kept_until_the_ca_is_in_the_log() {
     simulate(async {
-        let rig = Rig::new();
-        let keyring = rig.keyring();
-        keyring.found(&rig.state).expect("an authority");
-        keyring.settled(&rig.state).expect_err("the log has none");
-        assert!(rig.identity().load_authority(CLUSTER).expect("readable").is_some());
+        let fixture = Rig::new();
+        let keyring = fixture.keyring();
+        keyring.found(&fixture.state).expect("an authority");
+        keyring.settled(&fixture.state).expect_err("the log has none");
+        assert!(fixture.identity().load_authority(CLUSTER).expect("readable").is_some());
     });
 }
 
 #[test]
-fn a_founding_that_was_cut_short_is_done_with_the_same_key() {
+fn an_interrupted_ca_import_is_repeated_with_the_same_key() {
     simulate(async {
-        let mut rig = Rig::new();
-        let lost = rig.keyring().found(&rig.state).expect("an authority");
+        let mut fixture = Rig::new();
+        let lost = fixture.keyring().found(&fixture.state).expect("an authority");
         // The daemon crashes here. Either this entry or the one after the restart may be committed.
-        let again = rig.keyring().found(&rig.state).expect("an authority");
+        let again = fixture.keyring().found(&fixture.state).expect("an authority");
         for changes in [lost, again] {
-            let before = rig.state.clone();
-            rig.change(changes);
-            rig.certify(&rig.keyring()).expect("either can be opened");
-            rig.state = before;
+            let before = fixture.state.clone();
+            fixture.change(changes);
+            fixture.certify(&fixture.keyring()).expect("either can be opened");
+            fixture.state = before;
         }
     });
 }
 
 #[test]
-fn the_log_holds_no_key_that_can_be_read() {
+fn the_log_contains_no_plaintext_key() {
     simulate(async {
-        let mut rig = Rig::new();
+        let mut fixture = Rig::new();
         let pem =
-            rig.identity().load_authority(CLUSTER).expect("readable").expect("there").to_pem();
+            fixture.identity().load_authority(CLUSTER).expect("readable").expect("there").to_pem();
         let secret = pem.split("PRIVATE KEY-----\n").nth(1).expect("a key").lines().next();
         let secret = secret.expect("a line").to_owned();
-        let changes = rig.keyring().found(&rig.state).expect("an authority");
-        rig.change(changes);
-        let state = serde_json::to_string(&rig.state).expect("encodes");
+        let changes = fixture.keyring().found(&fixture.state).expect("an authority");
+        fixture.change(changes);
+        let state = serde_json::to_string(&fixture.state).expect("encodes");
         assert!(!state.contains(&secret) && !state.contains("PRIVATE"), "sealed");
     });
 }
 
 #[test]
-fn another_key_opens_what_the_old_one_cannot_any_more() {
+fn after_a_key_rotation_only_the_new_key_opens_secrets() {
     simulate(async {
-        let mut rig = Rig::founded();
-        let demoted = rig.keyring();
-        let keyring = rig.keyring();
-        let first = keyring.next_cluster_key(&rig.state).expect("sealed anew");
-        let again = rig.keyring().next_cluster_key(&rig.state).expect("with the same key");
-        rig.certify(&keyring).expect("the old key is good until the new one is in the log");
+        let mut fixture = Rig::founded();
+        let demoted = fixture.keyring();
+        let keyring = fixture.keyring();
+        let first = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
+        let again = fixture.keyring().next_cluster_key(&fixture.state).expect("with the same key");
+        fixture.certify(&keyring).expect("the old key is good until the new one is in the log");
         for change in [first, again] {
-            let before = rig.state.clone();
-            rig.change(vec![change]);
-            rig.certify(&rig.keyring()).expect("the new one opens it");
-            let refused = rig.certify(&demoted).expect_err("it was not told");
-            assert!(refused.reason.contains("generation 2"), "{refused}");
-            rig.state = before;
+            let before = fixture.state.clone();
+            fixture.change(vec![change]);
+            fixture.certify(&fixture.keyring()).expect("the new one opens it");
+            let error = fixture.certify(&demoted).expect_err("it was not told");
+            assert!(error.reason.contains("generation 2"), "{error}");
+            fixture.state = before;
         }
-        let change = keyring.next_cluster_key(&rig.state).expect("sealed anew");
-        rig.change(vec![change]);
-        keyring.settled(&rig.state).expect("it can be opened");
-        let left = std::fs::read_to_string(key_file(&rig)).expect("the file");
-        assert_eq!(left.lines().count(), 1, "the old key is forgotten");
+        let change = keyring.next_cluster_key(&fixture.state).expect("sealed anew");
+        fixture.change(vec![change]);
+        keyring.settled(&fixture.state).expect("it can be opened");
+        let contents = std::fs::read_to_string(key_file(&fixture)).expect("the file");
+        assert_eq!(contents.lines().count(), 1, "the old key is forgotten");
     });
 }
 
 #[test]
-fn a_candidate_that_was_given_the_key_can_certify() {
+fn a_candidate_that_received_the_key_can_sign() {
     simulate(async {
-        let rig = Rig::founded();
-        let handed = rig.keyring().cluster_key(&rig.state).expect("it has it");
+        let fixture = Rig::founded();
+        let received = fixture.keyring().cluster_key(&fixture.state).expect("it has it");
         let other = Rig::new();
         let candidate = other.keyring();
-        rig.certify(&candidate).expect_err("it has no key");
-        candidate.accept_key(&handed).expect("stored");
-        rig.certify(&candidate).expect("a certificate");
-        rig.certify(&other.keyring()).expect("also after a restart");
-        let wrong = ClusterKeyHanded { key: vec![0; 31], ..handed };
+        fixture.certify(&candidate).expect_err("it has no key");
+        candidate.accept_key(&received).expect("stored");
+        fixture.certify(&candidate).expect("a certificate");
+        fixture.certify(&other.keyring()).expect("also after a restart");
+        let wrong = ClusterKeyHanded { key: vec![0; 31], ..received };
         candidate.accept_key(&wrong).expect_err("not a key");
     });
 }
@@ -198,49 +201,49 @@ fn a_candidate_that_was_given_the_key_can_certify() {
 #[test]
 fn a_secret_is_bound_to_its_name() {
     simulate(async {
-        let mut rig = Rig::founded();
-        let keyring = rig.keyring();
-        let (name, secret) = rig.state.secrets.get_min().cloned().expect("one");
+        let mut fixture = Rig::founded();
+        let keyring = fixture.keyring();
+        let (name, secret) = fixture.state.secrets.get_min().cloned().expect("one");
         let secret = secret.as_ref().clone();
         let other = SecretName("another".into());
-        rig.change(vec![TrustChange::SecretSet { name: other.clone(), secret }]);
-        keyring.open_secret(&rig.state, &name).expect("its own");
-        keyring.open_secret(&rig.state, &other).expect_err("passed off as another");
+        fixture.change(vec![TrustChange::SecretSet { name: other.clone(), secret }]);
+        keyring.open_secret(&fixture.state, &name).expect("its own");
+        keyring.open_secret(&fixture.state, &other).expect_err("passed off as another");
     });
 }
 
 #[test]
-fn who_believes_the_old_authority_believes_certificates_of_the_new_one() {
+fn certificates_of_a_new_ca_include_the_cross_certificate() {
     simulate(async {
-        let mut rig = Rig::founded();
-        let keyring = rig.keyring();
-        let (authority, secret) = keyring.new_authority(&rig.state).expect("an authority");
+        let mut fixture = Rig::founded();
+        let keyring = fixture.keyring();
+        let (authority, secret) = keyring.new_authority(&fixture.state).expect("an authority");
         let fingerprint = authority.fingerprint.clone();
-        rig.change(vec![
+        fixture.change(vec![
             TrustChange::AuthorityAdd { authority, secret },
             TrustChange::AuthoritySwitch { fingerprint: fingerprint.clone() },
         ]);
-        let credentials = rig.certify(&keyring).expect("a certificate");
+        let credentials = fixture.certify(&keyring).expect("a certificate");
         assert_eq!(credentials.chain().len(), 3, "own, cross, authority");
-        let by = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
-        assert_eq!(by, Some(fingerprint));
+        let issuer = credentials.chain().last().map(|der| Fingerprint::of(der).to_string());
+        assert_eq!(issuer, Some(fingerprint));
     });
 }
 
 // covers: Q13
 #[test]
-fn what_a_job_keeps_from_sight_is_opened_by_whoever_has_the_key_after_another_key_too() {
+fn sealed_job_parameters_survive_a_key_rotation() {
     simulate(async {
-        let mut rig = Rig::founded();
-        let keyring = rig.keyring();
+        let mut fixture = Rig::founded();
+        let keyring = fixture.keyring();
         let name = SecretName::parameters(gantry_wire::RequestId(Uuid::from_u128(3)), 0, 1);
-        let secret = keyring.seal(&rig.state, &name, b"hunter2").expect("sealed");
+        let secret = keyring.seal(&fixture.state, &name, b"hunter2").expect("sealed");
         assert!(!secret.sealed.windows(7).any(|part| part == b"hunter2"));
-        rig.change(vec![TrustChange::SecretSet { name: name.clone(), secret }]);
-        assert_eq!(keyring.open_secret(&rig.state, &name).expect("opened"), b"hunter2");
-        let change = keyring.next_cluster_key(&rig.state).expect("another key");
-        rig.change(vec![change]);
-        keyring.settled(&rig.state).expect("all can be opened");
-        assert_eq!(keyring.open_secret(&rig.state, &name).expect("opened"), b"hunter2");
+        fixture.change(vec![TrustChange::SecretSet { name: name.clone(), secret }]);
+        assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
+        let change = keyring.next_cluster_key(&fixture.state).expect("another key");
+        fixture.change(vec![change]);
+        keyring.settled(&fixture.state).expect("all can be opened");
+        assert_eq!(keyring.open_secret(&fixture.state, &name).expect("opened"), b"hunter2");
     });
 }

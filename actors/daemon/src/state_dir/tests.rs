@@ -11,22 +11,22 @@ fn a_node_can_leave_the_same_cluster_again() {
         std::fs::create_dir(state_dir.log()).expect("makes");
         std::fs::write(state_dir.log().join("raft.redb"), text).expect("writes");
         let aside = state_dir.retire(cluster).expect("leaves");
-        let kept = std::fs::read_to_string(aside.join("log").join("raft.redb"));
-        assert_eq!(kept.expect("is there"), text);
+        let contents = std::fs::read_to_string(aside.join("log").join("raft.redb"));
+        assert_eq!(contents.expect("is there"), text);
     }
 }
 
 #[test]
 fn only_keys_that_a_node_has_left_behind_are_destroyed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let place = dir.path().join("node");
-    let state_dir = StateDir::new(&place);
-    let key = place.join("node.pem");
+    let path = dir.path().join("node");
+    let state_dir = StateDir::new(&path);
+    let key = path.join("node.pem");
     state_dir.create().expect("makes");
     std::fs::write(&key, "").expect("writes");
     state_dir.end_leaving().expect("no node has left");
     assert!(key.exists());
-    std::fs::create_dir(place.join("left-x")).expect("makes");
+    std::fs::create_dir(path.join("left-x")).expect("makes");
     let joining = state_dir.lock().expect("is free");
     state_dir.end_leaving().expect("another process is at work");
     assert!(key.exists());
@@ -36,7 +36,7 @@ fn only_keys_that_a_node_has_left_behind_are_destroyed() {
 }
 
 #[test]
-fn a_newer_form_is_told_from_a_damaged_one() {
+fn a_newer_format_is_not_reported_as_damage() {
     let dir = tempfile::tempdir().expect("a directory");
     let state_dir = StateDir::new(dir.path());
     std::fs::write(dir.path().join("node.json"), r#"{"version": 999}"#).expect("writes");
