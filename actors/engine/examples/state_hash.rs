@@ -1,5 +1,6 @@
-//! Prints how long the hash of a large state takes, and a clone of it: 20,000 instances and 5,000
-//! jobs. `cargo run -p gantry-engine --example state_hash`
+//! Measures how long it takes to clone and to hash a state with 20,000 instances and 5,000 jobs.
+//!
+//! Run it with `cargo run -p gantry-engine --example state_hash`.
 #![expect(clippy::print_stdout, reason = "its output is its purpose")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 

@@ -1,10 +1,13 @@
-//! Pure deciders: each a plain struct with `step(event) -> effects`.
+//! The master's deterministic state machines: plain structs with `step(event) -> effects`.
 //!
-//! They own what is decided: [`locking`] who holds which lock, [`state`] what an entry of the log
-//! means, [`jobs`] what a job does next, [`query`] what a table shows, [`memory`] what a node
-//! has left. They are driven by actors of the master and by tests. Deliberately absent: clocks,
-//! files, sockets, async, threads, hash maps; the same events in the same order always give the
-//! same state.
+//! - [`locking`] decides which job holds which lock.
+//! - [`state`] applies Raft log entries to the cluster state.
+//! - [`jobs`] decides what a job does next.
+//! - [`query`] computes the rows of queries.
+//! - [`memory`] computes how much memory a node has left.
+//!
+//! The master's actors and the tests drive them. The crate uses no clocks, files, sockets, async
+//! code, threads or hash maps, so the same events in the same order always produce the same state.
 
 pub mod jobs;
 pub mod locking;

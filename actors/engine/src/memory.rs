@@ -1,11 +1,11 @@
-//! How much memory of a node is free for instances. Lists, logical units and allocators ask here,
-//! so that all of them have the same answer.
+//! Memory accounting for nodes. Queries, logical units and allocators all use this module, so they
+//! agree on how much memory is free for instances.
 //!
-//! What an instance may use is not free from the moment on in which it is to run. Whether its guest
-//! has touched the memory does not matter, nor whether there is a guest yet. Each node says what
-//! its guests may use ([`NodeInfo`]); the configuration knows who will be there. An instance
-//! without a guest is owed its `maxmem`. One whose guest runs with less is only owed its `minmem`,
-//! because the point of a balloon is that others get the rest.
+//! Memory is reserved for an instance as soon as its admin state is up, even if its guest has not
+//! started or has not touched the memory yet. Each node reports what its guests may use
+//! ([`NodeInfo`]), and the configuration says which instances should run there. An instance without
+//! a guest reserves its `maxmem`. A running guest that has less reserves only its `minmem`, because
+//! the point of ballooning is to leave the rest to other guests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use gantry_model::units::MiB;
 
 use crate::state::ClusterState;
 
-/// Memory that instances which are to run may use, by their primary nodes.
+/// The memory reservations of the instances that should be running, by primary node.
 #[derive(Clone, Debug, Default)]
 pub struct Promises(BTreeMap<NodeUuid, Vec<Promise>>);
 
@@ -30,7 +30,7 @@ struct Promise {
 }
 
 impl Promises {
-    /// Of all nodes.
+    /// Collects the reservations on all nodes.
     #[must_use]
     pub fn new(state: &ClusterState) -> Self {
         Self::on(state, |_| true)
@@ -53,20 +53,20 @@ impl Promises {
         self.0.get(&node).into_iter().flatten().copied()
     }
 
-    /// What was promised on a node.
+    /// Returns the total `maxmem` of the instances that should run on a node.
     #[must_use]
     pub fn total(&self, node: NodeUuid) -> MiB {
         MiB(self.of(node).map(|promise| promise.most.0).sum())
     }
 
-    /// What a node has left for one more instance.
+    /// Returns the memory that a node has left for an additional instance.
     #[must_use]
     pub fn free(&self, node: NodeUuid, info: &NodeInfo) -> MiB {
         MiB(info.memory_free.0.saturating_sub(owed(self.of(node), info)))
     }
 }
 
-/// What the instances that are to run on a node may use together.
+/// Returns the total `maxmem` of the instances that should run on a node.
 #[must_use]
 pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
     let is_up_there =
@@ -74,18 +74,18 @@ pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
     MiB(state.instances.values().filter(is_up_there).map(|one| may_use(state, one).0).sum())
 }
 
-/// What a node has left for one more instance.
+/// Returns the memory that a node has left for an additional instance.
 #[must_use]
 pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
     Promises::on(state, |other| other == node).free(node, info)
 }
 
-/// What a node has for the guest of an instance that is to start there, or to come, and needs so
-/// much.
+/// Returns the memory available to an instance that starts on or migrates to a node and needs
+/// `needed`.
 ///
-/// An instance that is to run there already has its promise. It only needs memory that is not in
-/// use: otherwise, where more was promised than there is, none of them could start after a boot.
-/// But it takes more than its minimum only if the others can still have theirs.
+/// An instance that should already run on the node has its own reservation, so it only needs memory
+/// that is not in use. Otherwise no instance could start after an overcommitted node reboots. It
+/// gets more than its `minmem` only if the other instances can still get their `minmem`.
 #[must_use]
 pub fn free_for(
     state: &ClusterState,
@@ -107,7 +107,7 @@ pub fn free_for(
     }
 }
 
-/// What was promised and no guest has yet.
+/// Returns the reserved memory, in MiB, that the guests do not have yet.
 fn owed(promises: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
     // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
     let mut guests = info.memory_guests.iter().peekable();
@@ -122,7 +122,7 @@ fn owed(promises: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
     promises.map(owed).sum()
 }
 
-/// The least memory that the guest of an instance runs with: its `minmem`.
+/// Returns the effective `minmem` of an instance.
 #[must_use]
 pub fn least(state: &ClusterState, instance: &Instance) -> MiB {
     let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.minmem);
@@ -143,8 +143,8 @@ mod tests {
     use super::*;
     use crate::state::tests::sample::{Log, instance, instance_id, node_id};
 
-    /// Node 1 with instances of 700 to 1,000 MiB: those with these numbers are to run, and the ones
-    /// in `guests` do.
+    /// Builds node 1 with four instances of 700 to 1,000 MiB. The instances in `up` should be
+    /// running, and those in `guests` are running.
     fn node_with(up: &[u8], guests: &[(u8, u64)], memory_free: u64) -> (ClusterState, NodeInfo) {
         let mut log = Log::new();
         for number in 1..=4 {

@@ -1,6 +1,4 @@
-//! Acting a step, and what follows from how that ended.
-//!
-//! A part of the job machine: the rest of it decides what is acted.
+//! The part of the job machine that executes a step and handles its result.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
@@ -14,7 +12,8 @@ use super::protocol::{CallEnd, JobEffect, RETRY_MAX};
 use crate::state::JobFact;
 
 impl JobMachine {
-    /// Sends the call of a step, or waits. A wait is begun anew after a crash.
+    /// Executes a step's action or undo by sending its call or starting its wait. A wait restarts
+    /// from the beginning after a crash.
     pub(super) fn act(
         &mut self,
         direction: Direction,
@@ -47,15 +46,15 @@ impl JobMachine {
         }
     }
 
-    /// What ends the wait for a guest that is to shut down. Nothing else is cut short: whatever
-    /// else has begun ends by itself.
+    /// Returns the effect that aborts step `seq` if it waits for a guest to shut down. A cancel
+    /// interrupts nothing else: all other calls run to completion.
     pub(super) fn give_up_guest(&self, seq: u32) -> Option<JobEffect> {
         let (node, instance) = self.act_of(Direction::Act, seq)?.awaits_guest()?;
         let step = self.step_id(Direction::Act, seq);
         Some(JobEffect::GiveUpGuest { step, node, instance })
     }
 
-    /// Why the opcode cannot go on after a step that has ended like this, if it cannot.
+    /// Returns the fault with which the opcode must fail after this step result, if any.
     pub(super) fn obstacle(&self, step: &Step, result: &StepResult) -> Option<Fault> {
         match result {
             // The next step would only continue the same work.
@@ -89,7 +88,7 @@ impl JobMachine {
         }
     }
 
-    /// Whether it ends with an answer, and not with time.
+    /// Whether the action ends with [`CallEnd`] rather than with a timer.
     pub(super) fn is_answered(&self, direction: Direction, seq: u32) -> bool {
         let act = self.act_of(direction, seq);
         matches!(act, Some(Act::Call { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp))
@@ -121,14 +120,14 @@ impl JobMachine {
             CallEnd::Failed(fault) => {
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }
-            // What never left can be given up; what must be taken back cannot.
+            // An action that was never sent may fail right away; an undo has to be retried.
             CallEnd::NotSent(fault) | CallEnd::Off(fault)
                 if direction == Direction::Act && !uncertain =>
             {
                 self.owe_nothing(seq);
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }
-            // An earlier sending may have had its effect, whatever became of the last one.
+            // An earlier attempt may have taken effect, whatever happened to the last one.
             CallEnd::Off(fault) | CallEnd::GivenUp(fault) => {
                 let fault = Fault { code: FaultCode::OutcomeUnknown, ..fault };
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
@@ -147,8 +146,8 @@ impl JobMachine {
         ]
     }
 
-    /// Whether a node that does not answer is asked no more: a step that may fail is not worth the
-    /// locks that the job holds meanwhile (a node that leaves the cluster may be gone for good).
+    /// Whether to stop retrying an unresponsive node. A step that may fail is not worth holding the
+    /// job's locks for, and a node that is leaving the cluster may never come back.
     pub(super) fn gives_up(&self, seq: u32, pause: Millis) -> bool {
         pause >= RETRY_MAX && self.may_fail(seq)
     }
@@ -157,8 +156,8 @@ impl JobMachine {
         self.steps.get(seq as usize).is_some_and(|record| record.step.may_fail)
     }
 
-    /// A node says that a later reign or placement has taken over. The log knows; where it has
-    /// confirmed this one since, the node is wrong.
+    /// Handles a node's claim that a later master term or job attempt has taken over. The log has
+    /// the last word: if it has confirmed this attempt since, the node is wrong and the step fails.
     pub(super) fn on_contested(
         &mut self,
         direction: Direction,

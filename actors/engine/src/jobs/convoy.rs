@@ -1,8 +1,8 @@
 //! Breaks up the lock convoys that a tenant can cause.
 //!
-//! Locks are granted in order. An administrator's job that needs many of them, and waits for one
-//! that a tenant holds, would keep everybody from all the others. So it *yields*: later jobs pass
-//! it while the tenant's job runs, except those of that tenant. Each tenant can make it yield only
+//! Locks are granted in order. An administrator's job that needs many locks and waits for one that
+//! a tenant holds would block everyone from all the others. So it *yields*: while the tenant's job
+//! runs, later jobs overtake it, except those of that tenant. Each tenant can make it yield only
 //! once, so it does not starve.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,16 +13,16 @@ use gantry_model::opcodes::{PRIORITY_HIGHEST, PRIORITY_LOWEST};
 use crate::locking::LockTable;
 use crate::state::Submitter;
 
-/// Added to a priority, it puts a job behind all that have an ordinary one.
+/// Adding this to a priority puts a job behind all jobs with an ordinary priority.
 const DEMOTION: i8 = PRIORITY_LOWEST - PRIORITY_HIGHEST + 1;
 
 #[derive(Debug, Default)]
 struct Waiter {
-    /// The tenants' jobs that were in its way at the last update.
+    /// The tenant jobs that blocked this job at the last update.
     holders: BTreeSet<JobId>,
-    /// Those of them for which it yields.
+    /// The subset of `holders` that this job is yielding for.
     yields_for: BTreeSet<JobId>,
-    /// All who have made it yield.
+    /// The tenants that have made this job yield.
     tenants: BTreeSet<Submitter>,
 }
 
@@ -31,7 +31,8 @@ struct Waiter {
 pub struct Convoys(BTreeMap<JobId, Waiter>);
 
 impl Convoys {
-    /// Call this at intervals. A job begins to yield when a holder is in its way twice in a row.
+    /// Call this periodically. A job starts to yield when the same lock holder blocks it in two
+    /// consecutive calls.
     pub fn update(
         &mut self,
         table: &LockTable,
@@ -49,7 +50,7 @@ impl Convoys {
                 waiter.yields_for = &waiter.holders & &holders;
                 waiter.tenants.extend(waiter.yields_for.iter().map(|other| submitter(*other)));
             } else {
-                // Those that have passed it get an interval to end, in which nobody else passes.
+                // The jobs that overtook get one interval to finish, in which no others overtake.
                 waiter.yields_for = &waiter.yields_for & &holders;
             }
             waiter.holders = holders;
@@ -57,7 +58,7 @@ impl Convoys {
         }
     }
 
-    /// The priority in the lock table of a job that has asked for this one.
+    /// The effective lock priority of a job that has asked for `requested`.
     #[must_use]
     pub fn priority(&self, job: JobId, submitter: &Submitter, requested: i8) -> i8 {
         if self.0.get(&job).is_some_and(|waiter| !waiter.yields_for.is_empty()) {

@@ -1,7 +1,7 @@
-//! What the job filters and rate limits say about a job (rows Q43 to Q47).
+//! Evaluates job filters and rate limits, as in gnt-filter(8).
 //!
-//! Unlike in lists, a condition on a field that a job does not have is false: opcodes differ in
-//! their fields, and a rule for one instance must not hold back all jobs without an instance.
+//! Unlike in list queries, a condition on a missing field is false. Opcodes have different fields,
+//! and a rule for one instance must not hold back all jobs that have no instance.
 
 use std::cmp::Ordering;
 
@@ -13,17 +13,17 @@ use serde_json::{Value, json};
 
 use crate::state::ClusterState;
 
-/// Jobs of which only some may run at the same time.
+/// A group of jobs that share a rate limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Bucket {
     name: String,
     pub(super) running_max: u32,
 }
 
-/// What happens to a job that has not begun.
+/// What the filters decide for a job that has not started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Verdict {
-    /// It runs when all these have room.
+    /// The job may run when all of these buckets are below their limits.
     Runs(Vec<Bucket>),
     Paused(FilterUuid),
     Rejected(FilterUuid),
@@ -46,7 +46,7 @@ pub(super) fn verdict(state: &ClusterState, job: &JobRecord) -> Verdict {
     Verdict::Runs(buckets)
 }
 
-/// A reason `rate-limit:N:LABEL` lets at most N jobs with that reason run (Q43).
+/// A reason of the form `rate-limit:N:LABEL` allows at most N running jobs with that reason.
 fn reason_buckets(job: &JobRecord) -> Vec<Bucket> {
     let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
     let buckets = reasons.filter_map(|reason| {
@@ -74,7 +74,7 @@ fn matches(rule: &JobFilter, job: &JobRecord) -> bool {
 }
 
 fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
-    // `hvparams.acpi` is a field of a field.
+    // A path such as `hvparams.acpi` names a nested field.
     let value = |path: &str| path.split('.').fold(fields, |value, name| &value[name]);
     let order = |value: &Value, with: &FilterValue| match (with, watermark) {
         (FilterValue::Text(word), Some(watermark)) if word == "watermark" => {

@@ -1,45 +1,44 @@
-//! Steps that begin in one entry.
+//! Batches several steps into one log entry.
 //!
-//! A change of the configuration has happened when its entry is applied; nothing in the world waits
-//! for it. So what follows it need not wait for the disk either: changes that follow each other,
-//! and the call, wait or end after them, are one entry, which is applied whole or not at all. A
-//! creation that also starts costs two entries less that way.
+//! A configuration change takes effect when its entry is applied, and has no external effect that
+//! must wait for the disk. So consecutive changes, and the call, wait or opcode end that follows
+//! them, share one atomic entry. This saves two entries when an instance is created and started.
 //!
-//! Such an entry can be refused without saying which of its steps is at fault. Then none of them
-//! has begun, and the rest of the opcode goes on with one step per entry, which finds out.
+//! If the log rejects such an entry, it does not say which step was at fault. None of the steps has
+//! then begun, and the rest of the opcode uses one entry per step to find the failing one.
 
 use super::machine::JobMachine;
 use super::protocol::JobEffect;
 
-/// Most changes of the configuration in one entry. With fewer an opcode that changes many objects
-/// pays a flush for more of them; with many more its entry would near the limit of a log entry.
+/// Maximum number of configuration changes in one entry. Fewer would cost more disk flushes; many
+/// more would bring the entry close to the size limit.
 pub(super) const JOINED_MAX: usize = 16;
 
-/// Where the steps begin that are not in the log yet.
+/// Marks the start of the steps that are not committed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Joined {
-    /// So many facts of the entry are not of these steps.
+    /// The number of pending facts that precede the batch.
     n_facts: usize,
-    /// So many steps the log has.
+    /// The number of committed steps.
     n_steps: usize,
 }
 
 impl JobMachine {
-    /// A step is about to be noted in the entry to come.
+    /// Starts a batch unless one is open. Call this before adding a step to the pending entry.
     pub(super) fn open_entry(&mut self) {
         let n_facts = self.pending.len();
         let n_steps = self.steps.len();
         self.joined.get_or_insert(Joined { n_facts, n_steps });
     }
 
-    /// Whether what follows a change of the configuration may be in its entry.
+    /// Whether the step after a configuration change may share its entry.
     pub(super) fn may_join(&self) -> bool {
         let n_open = self.joined.map_or(0, |joined| self.steps.len() - joined.n_steps);
         !self.one_by_one && n_open < JOINED_MAX
     }
 
-    /// After a refusal: takes back the steps of the entry if more was in it than the beginning of
-    /// one, and chooses the first of them again. `None` if there is nothing to find out.
+    /// Discards a rejected batch and retries its steps one by one. Returns `None` if there is
+    /// nothing to split. `ends_with_step` tells whether the entry ended with the start of a step.
     pub(super) fn take_apart(&mut self, single: bool) -> Option<Vec<JobEffect>> {
         let joined = self.joined.take()?;
         if self.one_by_one || (single && self.steps.len() == joined.n_steps + 1) {

@@ -1,4 +1,4 @@
-//! The machine of one job.
+//! The state machine of a job.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
@@ -13,53 +13,54 @@ use super::join::Joined;
 use super::protocol::{JobEffect, JobEvent, LockStage, Next, RETRY_FIRST};
 use crate::state::JobFact;
 
-/// What a job is waiting for. The state owns what is valid only in it.
+/// What a job is waiting for. Each variant carries the data that is valid only in that phase.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
-    /// Nothing has been asked of it yet.
+    /// The job has not received [`JobEvent::Start`] yet.
     New,
-    /// The logical unit names its locks.
+    /// The logical unit is declaring its locks.
     Declaring { stage: u32 },
-    /// The lock actor.
+    /// Waiting for the lock actor.
     Locking { stage: u32, last: bool },
-    /// The logical unit names facts.
+    /// The logical unit is declaring the facts that it needs.
     Wanting,
-    /// The nodes.
+    /// Waiting for those facts from the nodes.
     Gathering,
-    /// The logical unit decides.
+    /// The logical unit is checking the prerequisites and making its plan.
     Checking,
-    /// The logical unit derives journalled steps again.
+    /// The logical unit is deriving the journaled steps again.
     Replaying,
-    /// The logical unit chooses a step.
+    /// The logical unit is choosing the next step.
     Deciding,
-    /// The log; what follows when it is applied.
+    /// Waiting for the log to apply an entry.
     Committing(After),
-    /// A node that is told of the reign.
+    /// Waiting for a node to accept the current master term.
     Installing { pause: Millis },
-    /// A call, or a wait, of this step.
+    /// Waiting for a step's call or wait to end. `pause` is the delay before the next retry, and
+    /// `uncertain` is set if an earlier attempt may have reached the node.
     Acting { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
-    /// A pause before the call of this step is sent again.
+    /// Waiting to resend a step's call.
     Pausing { direction: Direction, seq: u32, pause: Millis, uncertain: bool },
-    /// A pause before a node is told of the reign again.
+    /// Waiting to resend the master term.
     PausingInstall { pause: Millis },
-    /// Nothing any more.
+    /// The job has ended or was abandoned.
     Over,
 }
 
-/// What follows a commit.
+/// What to do after a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum After {
-    /// The step that began with it is acted.
+    /// Execute the step that began in the entry.
     Act { seq: u32 },
-    /// The next step is chosen.
+    /// Choose the next step.
     Decide,
-    /// The next undo.
+    /// Execute the next undo.
     Undo,
-    /// The next opcode, or the end.
+    /// Start the next opcode or end the job.
     NextOp { ok: bool },
 }
 
-/// One job. See the module's head.
+/// The state machine of one job. The [module documentation](super) has a diagram.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct JobMachine {
     pub(super) id: JobId,
@@ -68,31 +69,31 @@ pub struct JobMachine {
     pub(super) phase: Phase,
     pub(super) cancel: bool,
     pub(super) held: Vec<(LockName, LockMode)>,
-    /// What is held when the commit under way is applied, if that is less.
+    /// The locks that remain after the commit in progress, if it releases or downgrades any.
     pub(super) narrowing: Option<Vec<(LockName, LockMode)>>,
-    /// Whether the present opcode is in the log as begun.
+    /// Whether the start of the current opcode is committed.
     pub(super) began: bool,
     start: Timestamp,
     exec: Timestamp,
     pub(super) plan: Option<PlanRecord>,
     pub(super) steps: Vec<StepRecord>,
     pub(super) unwinding: Option<Fault>,
-    /// Why the opcode unwinds as soon as the call under way has ended.
+    /// The replay fault with which the opcode rolls back once the call in progress has ended.
     pub(super) diverged: Option<Fault>,
-    /// Facts that travel with the next commit.
+    /// Facts to include in the next commit.
     pub(super) pending: Vec<JobFact>,
-    /// Facts of the commit under way.
+    /// The facts of the commit in progress.
     pub(super) committing: Vec<JobFact>,
-    /// The steps that are not in the log yet, if there are any.
+    /// The batch of uncommitted steps, if there is one.
     pub(super) joined: Option<Joined>,
-    /// Whether every step has an entry of its own, because the log refused one with several.
+    /// Set when the log has rejected a batch; every further step then gets its own entry.
     pub(super) one_by_one: bool,
     /// See [`JobMachine::confirmed`].
     pub(super) is_confirmed: bool,
 }
 
 impl JobMachine {
-    /// A machine for a job as the log has it, holding the locks that the log says it holds.
+    /// Creates a machine from a job's record and the locks that the log lists for the job.
     #[must_use]
     pub fn new(record: &JobRecord, held: Vec<(LockName, LockMode)>) -> Self {
         let op_idx =
@@ -121,39 +122,39 @@ impl JobMachine {
         }
     }
 
-    /// The log has taken this placement after the one before was given up. A node that still says
-    /// that there is a later one is wrong, and its step has failed: whoever believed it would place
-    /// the job for ever.
+    /// Marks this attempt as confirmed by the log after the previous one was abandoned. A node that
+    /// still reports a later attempt is then wrong, and its step fails. Believing the node would
+    /// make the master place the job again and again.
     #[must_use]
     pub fn confirmed(self) -> Self {
         Self { is_confirmed: true, ..self }
     }
 
-    /// The opcode at hand, if the job has not ended.
+    /// The current opcode; `None` if the job has ended.
     #[must_use]
     pub fn op(&self) -> Option<&OpRequest> {
         self.ops.get(self.op_idx)
     }
 
-    /// What was decided for it, once that is so.
+    /// The plan of the current opcode, once it is made.
     #[must_use]
     pub fn plan(&self) -> Option<&PlanRecord> {
         self.plan.as_ref()
     }
 
-    /// What was done for it so far.
+    /// The steps of the current opcode so far.
     #[must_use]
     pub fn steps(&self) -> &[StepRecord] {
         &self.steps
     }
 
-    /// Whether the lock actor's answer is what it waits for.
+    /// Whether the job is waiting for the lock actor.
     #[must_use]
     pub fn waits_for_locks(&self) -> bool {
         matches!(self.phase, Phase::Locking { .. })
     }
 
-    /// Its state as people should see it now; the log only knows what is durable.
+    /// The status to show to users. It may be ahead of the log, which has only the durable state.
     #[must_use]
     pub fn live_status(&self) -> JobStatus {
         match &self.phase {
@@ -176,8 +177,8 @@ impl JobMachine {
         }
     }
 
-    /// Takes one event. Events that do not fit the phase are late answers to questions that no
-    /// longer matter; they change nothing.
+    /// Handles one event and returns the effects to execute. An event that does not match the phase
+    /// is a late answer and is ignored.
     pub fn step(&mut self, event: JobEvent, now: Timestamp) -> Vec<JobEffect> {
         match (self.phase.clone(), event.shortened()) {
             (Phase::New, JobEvent::Start) => self.begin_or_resume(now),
@@ -246,13 +247,13 @@ impl JobMachine {
     fn on_cancel(&mut self) -> Vec<JobEffect> {
         self.cancel = true;
         match self.phase {
-            // Waiting for locks has no effect that would have to be taken back.
+            // A job that is waiting for locks has nothing to roll back.
             Phase::Locking { .. } if !self.began => {
                 let mut effects = vec![JobEffect::Release];
                 effects.extend(self.fail(cancel_fault(self.id)));
                 effects
             }
-            // Nodes only look, and a program that chooses some may take its time.
+            // Gathering is read-only, and it may be slow if it runs an allocator.
             Phase::Gathering if !self.began => self.fail(cancel_fault(self.id)),
             Phase::Acting { direction: Direction::Act, seq, .. } => {
                 self.give_up_guest(seq).into_iter().collect()
@@ -261,7 +262,7 @@ impl JobMachine {
         }
     }
 
-    /// Only what is still to be waited for is urgent in another way.
+    /// Changes the priority of the opcodes that have not begun.
     fn on_priority(&mut self, priority: i8) -> Vec<JobEffect> {
         let first = if self.began { self.op_idx + 1 } else { self.op_idx };
         for op in self.ops.iter_mut().skip(first) {
@@ -349,7 +350,7 @@ impl JobMachine {
         }
     }
 
-    /// Whether the opcode is only to be checked, which scripts do too (O91, Q4).
+    /// Whether this is a dry run, which stops after the prerequisite check and the pre-hooks.
     fn is_dry(&self) -> bool {
         self.op().is_some_and(|op| op.common.dry_run)
     }
@@ -426,13 +427,13 @@ impl JobMachine {
         effects
     }
 
-    /// The log has the end of the job.
+    /// Finishes once the end of the job is committed.
     pub(super) fn end(&mut self) -> Vec<JobEffect> {
         self.phase = Phase::Over;
         vec![JobEffect::Release, JobEffect::Ended]
     }
 
-    /// Another placement has taken over.
+    /// Stops because another attempt of the job has taken over.
     pub(super) fn abandon(&mut self, fault: Fault) -> Vec<JobEffect> {
         self.phase = Phase::Over;
         vec![JobEffect::Abandon(fault)]
@@ -443,7 +444,7 @@ impl JobMachine {
         self.pending.push(JobFact::OpEnded {
             op_idx,
             status: JobStatus::Success,
-            // In the encoding of the log "no answer" and an answer of null are the same.
+            // The log's encoding does not distinguish a null result from none.
             result: Some(result).filter(|result| !result.is_null()),
             fault: None,
         });
@@ -451,9 +452,9 @@ impl JobMachine {
         self.commit(After::NextOp { ok: true })
     }
 
-    /// Ends the opcode with a failure: at once when nothing was done, otherwise after taking back.
+    /// Fails the opcode, after rolling back its steps if any need it.
     pub(super) fn fail(&mut self, fault: Fault) -> Vec<JobEffect> {
-        // It may repeat a parameter as long as an entry.
+        // The message may quote a parameter that is as large as a whole log entry.
         let fault = fault.shortened();
         if self.steps.iter().any(|record| record.step.is_undone_after(&fault)) {
             return self.begin_unwinding(fault);
@@ -473,14 +474,14 @@ impl JobMachine {
     }
 }
 
-/// What was submitted, as urgent as it is now.
+/// The submitted opcode with its current priority.
 fn op_as_it_is(op: &OpRecord) -> OpRequest {
     let mut input = op.input.clone();
     input.common.priority = op.priority();
     input
 }
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's message, including its log prefix.
 const DRY_RUN: &str = " - INFO: dry-run mode requested, not actually executing the operation";
 
 pub(super) fn cancel_fault(id: JobId) -> Fault {

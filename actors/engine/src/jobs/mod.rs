@@ -1,25 +1,25 @@
-//! What a job does next: [`JobMachine`].
+//! Job scheduling and execution. [`JobMachine`] decides what a running job does next.
 //!
 //! ```text
 //!            declare ──▶ lock ──▶ (next stage)             per opcode
 //!                          │
 //!                          ▼
-//!                 want facts ──▶ gather ──▶ check
+//!              declare facts ──▶ gather ──▶ check
 //!                                             │ plan
 //!                                             ▼
 //!        ┌──────────────▶ decide next ──▶ commit "step began" ──▶ call ──┐
 //!        │                    │ finish                                   │ ended
 //!        └────────────────────┼──────────────────────────────────────────┘
 //!                             ▼                        failed ▼
-//!                 commit "opcode ended"  ◀── undo … undo ◀── commit "unwinding"
+//!                 commit "opcode ended"  ◀── undo … undo ◀── commit "rollback"
 //! ```
 //!
-//! The machine owns the order of things and their record; what a logical unit decides comes in as
-//! events. Everything it does to the world is an effect, and every effect on the world is preceded
-//! by the commit of its intention: after a crash a new machine is made from the record and goes on.
+//! The machine sequences the work and records it. The decisions of the logical unit arrive as
+//! events, and all I/O leaves as effects. The intent is committed before any external effect, so
+//! after a crash a new machine can resume from the job's record.
 //!
-//! Who may call it: the job actor of the master, and tests. Deliberately absent: what locks mean,
-//! what a plan contains, how a call travels.
+//! The master's job actor drives the machine. The machine does not interpret locks or plans, and
+//! does not know how calls are transported.
 
 mod acting;
 mod convoy;

@@ -1,9 +1,9 @@
-//! Giving up locks early (rows L40 to L51, L76).
+//! Releases locks before an opcode ends.
 //!
-//! A step may say that the opcode needs only some of its locks from there on. What it keeps is in
-//! the log with the beginning of the step; when that is applied, and not before, the lock actor is
-//! told what is given up. Whoever carries the job on after a crash holds what the log says: all
-//! of it if the entry was lost, the rest if it was not.
+//! A step may declare that the opcode needs only some of its locks from then on. The reduced set is
+//! committed with the start of the step, and only then is the lock actor told to release the rest.
+//! After a crash the job holds what the log says: the full set if the entry was lost, otherwise the
+//! reduced one.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
@@ -14,7 +14,7 @@ use super::protocol::JobEffect;
 use crate::state::JobFact;
 
 impl JobMachine {
-    /// Notes what a step that is about to begin keeps.
+    /// Records the locks that a step keeps, just before the step begins.
     pub(super) fn narrow(&mut self, step: &Step) -> Result<(), Fault> {
         let Some(keeps) = &step.keeps else { return Ok(()) };
         let mut keeps = keeps.clone();
@@ -30,7 +30,7 @@ impl JobMachine {
         Ok(())
     }
 
-    /// What is held once the steps that have been noted so far are in the log.
+    /// The locks that the job will hold once the pending steps are committed.
     fn left(&self) -> &Vec<(LockName, LockMode)> {
         self.narrowing.as_ref().unwrap_or(&self.held)
     }
@@ -39,7 +39,7 @@ impl JobMachine {
         self.left().iter().any(|(held, held_mode)| held == name && held_mode >= mode)
     }
 
-    /// The log has what is kept: the rest is given up.
+    /// Returns the effect that releases the other locks, now that the reduced set is committed.
     pub(super) fn narrowed(&mut self) -> Option<JobEffect> {
         let keeps = self.narrowing.take()?;
         let before = std::mem::replace(&mut self.held, keeps);
@@ -54,7 +54,7 @@ impl JobMachine {
         Some(JobEffect::GiveUp(changes.collect()))
     }
 
-    /// The log refused the step with which locks were to be given up: they are held as before.
+    /// Keeps all locks, because the log rejected the step that would have released some.
     pub(super) fn not_narrowed(&mut self, facts: &mut Vec<JobFact>) {
         if self.narrowing.take().is_none() {
             return;

@@ -1,4 +1,4 @@
-//! What goes into and comes out of a [`JobMachine`](super::JobMachine).
+//! The events and effects of a [`JobMachine`](super::JobMachine).
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
@@ -11,32 +11,32 @@ use gantry_model::units::Millis;
 
 use crate::state::JobFact;
 
-/// First pause before a call whose fate is unknown is sent again. Lower only adds load on a node
-/// that is restarting (which takes some 100 ms); higher delays every job behind a restart.
+/// Initial delay before a call with an unknown outcome is resent. A shorter one only adds load to a
+/// restarting node, which takes about 100 ms; a longer one delays every job after a restart.
 pub const RETRY_FIRST: Millis = Millis(100);
 
-/// Longest such pause: how late a job may notice that a node is back.
+/// Maximum retry delay, and so the longest that a job takes to notice that a node is back.
 pub const RETRY_MAX: Millis = Millis(5_000);
 
-/// Locks that can be named now, and whether others depend on what is read under them (L25).
+/// One stage of lock acquisition. Later stages may depend on data that is read under these locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LockStage {
     pub changes: Vec<(LockName, LockChange)>,
-    /// Whether this is all.
+    /// Whether this is the last stage.
     pub last: bool,
 }
 
-/// What a logical unit wants after the steps that are done.
+/// What a logical unit wants to do after the steps so far.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Next {
-    /// This step.
+    /// Execute this step.
     Step(Box<Step>),
-    /// It is finished, with this answer.
+    /// Finish the opcode with this result.
     Finish(serde_json::Value),
 }
 
 impl Next {
-    /// Whether it is a step that only asks for leave to do the others.
+    /// Whether this is a step that runs pre-hooks.
     pub(super) fn asks_leave(&self) -> bool {
         matches!(self, Self::Step(step) if step.asks_leave())
     }
@@ -45,26 +45,25 @@ impl Next {
 /// How a call ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum CallEnd {
-    /// Done.
     Done(CallOutcome),
-    /// The node tried and failed, or refused.
+    /// The node executed the call and failed, or rejected it.
     Failed(Fault),
-    /// It certainly never reached the node.
+    /// The call certainly did not reach the node.
     NotSent(Fault),
-    /// It did not reach the node, and never will: its machine is known to be off. What an earlier
-    /// sending had begun there has ended with it.
+    /// The call did not reach the node and never will, because the machine is known to be off. That
+    /// also ended any earlier attempt.
     Off(Fault),
-    /// Nobody knows: the node must be asked again.
+    /// The outcome is unknown, so the call must be resent.
     Unknown(Fault),
-    /// Nobody knows, although the node had all the time that the call may take. It is asked again
-    /// only where the opcode cannot do without it.
+    /// The outcome is unknown although the call's full timeout has passed. The call is resent
+    /// unless the step may fail.
     Late(Fault),
-    /// Nobody knows, and somebody wants to do without the node: it is not asked again.
+    /// The outcome is unknown, and the job should do without the node. The call is not resent.
     GivenUp(Fault),
 }
 
 impl CallEnd {
-    /// Cut to what a node may say.
+    /// Truncates the node's output to the size limit.
     fn shortened(self) -> Self {
         match self {
             Self::Done(outcome) => Self::Done(outcome.shortened()),
@@ -78,42 +77,42 @@ impl CallEnd {
     }
 }
 
-/// What a job is told.
+/// An input of the job machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum JobEvent {
-    /// Go. The first event.
+    /// Starts or resumes the job. Always the first event.
     Start,
-    /// The logical unit has named its locks.
+    /// The logical unit has declared its locks.
     Declared(Result<LockStage, Fault>),
-    /// The lock actor has answered: everything that is held now.
+    /// The lock actor has answered with all locks that the job now holds.
     Locks(Result<Vec<(LockName, LockMode)>, Fault>),
-    /// The logical unit has named the facts that it wants.
+    /// The logical unit has declared the facts that it needs.
     Wanted(Result<Vec<(NodeUuid, FactQuery)>, Fault>),
-    /// The nodes have answered, or not.
+    /// The nodes have answered or failed to answer.
     Gathered(Facts),
-    /// The logical unit has decided.
+    /// The logical unit has checked the prerequisites and made its plan.
     Checked(Result<PlanRecord, Fault>),
     /// The logical unit has chosen a step.
     Next(Result<Next, Fault>),
-    /// The journalled steps were derived again and are the same; or are not.
+    /// The journaled steps were derived again. An error means that they differ.
     Replayed(Result<(), Fault>),
-    /// A commit was applied, or refused.
+    /// The log has applied or rejected a commit.
     Committed(Result<(), Fault>),
     /// A call has ended.
     CallEnded(CallEnd),
-    /// A node knows the present reign now, and has told how the step under way ended, if it has.
+    /// A node has accepted the current master term and returned the open step's result, if any.
     Installed(Result<Option<StepResult>, Fault>),
     /// A pause or a wait is over.
     Elapsed,
-    /// Somebody wants the job to stop.
+    /// The job was canceled.
     Cancel,
-    /// The opcodes that have not begun have another urgency now.
+    /// The opcodes that have not begun have a new priority.
     Priority(i8),
 }
 
 impl JobEvent {
-    /// What a node says is cut to size before anything is made of it. Facts are when they arrive:
-    /// plans are made of them, too.
+    /// Truncates output from nodes before it is used. Facts are truncated on arrival instead,
+    /// because plans are also built from them.
     pub(super) fn shortened(self) -> Self {
         match self {
             Self::CallEnded(end) => Self::CallEnded(end.shortened()),
@@ -124,62 +123,60 @@ impl JobEvent {
     }
 }
 
-/// What a job wants done.
+/// An output of the job machine, which the job actor must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum JobEffect {
     /// Ask the logical unit for its locks; answer [`JobEvent::Declared`].
     Declare {
         op_idx: u32,
-        /// Which stage, from 0.
+        /// The stage, counted from 0.
         stage: u32,
     },
     /// Ask the lock actor; answer [`JobEvent::Locks`].
     Acquire { changes: Vec<(LockName, LockChange)>, priority: i8 },
-    /// Tell the lock actor that the pending request has another urgency. Has no answer.
+    /// Change the priority of the pending lock request. Has no answer.
     Reprioritize(i8),
-    /// Ask the logical unit for facts it wants; answer [`JobEvent::Wanted`].
+    /// Ask the logical unit which facts it needs; answer [`JobEvent::Wanted`].
     Want { op_idx: u32 },
     /// Ask the nodes; answer [`JobEvent::Gathered`].
     Gather(Vec<(NodeUuid, FactQuery)>),
-    /// Let the logical unit decide; answer [`JobEvent::Checked`].
+    /// Let the logical unit check the prerequisites and plan; answer [`JobEvent::Checked`].
     Check { op_idx: u32, facts: Facts },
     /// Let the logical unit choose the next step; answer [`JobEvent::Next`].
     Decide { op_idx: u32 },
-    /// Let the logical unit derive the journalled steps again; answer [`JobEvent::Replayed`].
+    /// Let the logical unit derive the journaled steps again; answer [`JobEvent::Replayed`].
     Replay { op_idx: u32 },
     /// Propose to the log; answer [`JobEvent::Committed`].
     Commit(Vec<JobFact>),
     /// Call a node; answer [`JobEvent::CallEnded`].
     Call { step: StepId, node: NodeUuid, call: Box<NodeCall> },
-    /// Tell a node that a step waits no longer for its guest to shut down. The end of the call is
-    /// the answer; as long as that is missing, tell it again with [`JobEvent::Cancel`].
+    /// Tell a node to stop waiting for a guest to shut down. The step's call then ends; until it
+    /// does, repeat this by sending [`JobEvent::Cancel`] again.
     GiveUpGuest { step: StepId, node: NodeUuid, instance: InstanceUuid },
-    /// Make the present reign known to a node with a step under way; answer
-    /// [`JobEvent::Installed`].
+    /// Send the current master term to a node with an open step; answer [`JobEvent::Installed`].
     Install { node: NodeUuid, step: StepId },
     /// Wait; answer [`JobEvent::Elapsed`].
     Wait(Millis),
-    /// Wait until a node holds the log, or does not, as its flags say; answer
-    /// [`JobEvent::CallEnded`], done or failed.
+    /// Wait until a node's Raft membership matches its flags; answer [`JobEvent::CallEnded`] with
+    /// done or failed.
     AwaitHolder {
         /// The node whose role has changed.
         node: NodeUuid,
-        /// Also wait until it has restarted in its role, and reports again.
+        /// Also wait until the node has restarted in its new role and reports again.
         in_service: bool,
     },
-    /// Wait until the address of the master is as the configuration says; answer
-    /// [`JobEvent::CallEnded`], done or failed.
+    /// Wait until the master IP matches the configuration; answer [`JobEvent::CallEnded`] with done
+    /// or failed.
     AwaitMasterIp,
-    /// What the job waits for; `None` when it continues.
+    /// Publish what the job is waiting for; `None` when it continues.
     Waits(Option<WaitReason>),
-    /// Tell the lock actor that these are released, or held in a lesser mode. Its commit is behind
-    /// us; it has no answer.
+    /// Tell the lock actor to release or downgrade these locks. The change is already committed.
+    /// Has no answer.
     GiveUp(Vec<(LockName, LockChange)>),
-    /// Tell the lock actor that everything is released. Its commit is behind us.
+    /// Tell the lock actor to release all locks. The change is already committed.
     Release,
-    /// The job has ended; the actor may go.
+    /// The job has ended, and the actor may stop.
     Ended,
-    /// This placement of the job is not the present one any more; the actor must go and touch
-    /// nothing.
+    /// Another attempt of the job has taken over. The actor must stop without changing anything.
     Abandon(Fault),
 }

@@ -1,7 +1,7 @@
-//! What a job does when the log refuses what it proposed.
+//! Handles log entries of a job that the log rejects.
 //!
-//! A refused entry has changed nothing. Whatever it was, the job must come to an end: proposing the
-//! same again would be refused again.
+//! A rejected entry has changed nothing. The same entry would be rejected again, so the job must
+//! find another way to end.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::{Act, StepResult};
@@ -12,8 +12,8 @@ use super::protocol::JobEffect;
 use crate::state::JobFact;
 
 impl JobMachine {
-    /// A stale token means that another placement of the job has taken over; any other refusal is
-    /// a failure of what was proposed.
+    /// A stale token means that another attempt of the job has taken over. Any other rejection is a
+    /// failure of the proposed change.
     pub(super) fn on_refused(
         &mut self,
         after: After,
@@ -23,7 +23,7 @@ impl JobMachine {
         if fault.code == FaultCode::StaleToken {
             return self.abandon(fault);
         }
-        // It was asked to stop before the log knew that the opcode began: none of it is true.
+        // The cancel was committed before the start of the opcode, so the opcode never began.
         if fault.code == FaultCode::Canceled && !self.began {
             self.plan = None;
             self.steps.clear();
@@ -32,13 +32,13 @@ impl JobMachine {
             self.committing.clear();
             return self.end_failed(fault);
         }
-        // Which of several steps was refused is found out one by one.
+        // Retry a batch step by step to find the step at fault.
         if let Some(effects) = self.take_apart(matches!(after, After::Act { .. } | After::Decide)) {
             return effects;
         }
         let mut facts = std::mem::take(&mut self.committing);
         match after {
-            // All of the entry is void, but only the beginning of the step was refused.
+            // The whole entry is lost, but only the start of the step was at fault.
             After::Act { .. } | After::Decide => {
                 self.steps.pop();
                 facts.retain(|fact| !matches!(fact, JobFact::StepBegan { .. }));
@@ -47,7 +47,7 @@ impl JobMachine {
                 self.fail(fault)
             }
             After::Undo => self.on_undo_refused(facts, fault, now),
-            // What is only for people must not keep the opcode from ending.
+            // Drop informational facts, which must not keep the opcode from ending.
             After::NextOp { ok: true } => {
                 facts.retain(|fact| {
                     matches!(fact, JobFact::StepEnded { .. } | JobFact::UndoEnded { .. })
@@ -55,7 +55,7 @@ impl JobMachine {
                 self.pending = facts;
                 self.fail(fault)
             }
-            // It has ended already: it was canceled before the log knew that it had begun.
+            // The job has already ended: it was canceled before its start was committed.
             After::NextOp { ok: false }
                 if matches!(fault.code, FaultCode::WrongState | FaultCode::UnknownEntity) =>
             {
@@ -65,8 +65,8 @@ impl JobMachine {
         }
     }
 
-    /// Ends the opcode with the least that the log can have: why it has failed. What the log has
-    /// refused, whatever it was, would be refused again, and the job would keep its locks for ever.
+    /// Ends the opcode with a minimal entry that contains only the fault. Proposing the rejected
+    /// facts again would fail again, and the job would keep its locks forever.
     fn end_in_short(&mut self, refused: &[JobFact], refusal: Fault) -> Vec<JobEffect> {
         let is_least = |fact: &JobFact| {
             matches!(fact, JobFact::OpEnded { result: None, .. } | JobFact::Locks(_))
@@ -87,8 +87,7 @@ impl JobMachine {
         self.end_failed(fault)
     }
 
-    /// A change of the configuration that cannot be taken back is recorded as such; the other undos
-    /// are still owed.
+    /// Records a rejected configuration undo as failed and continues with the remaining undos.
     fn on_undo_refused(
         &mut self,
         mut facts: Vec<JobFact>,
@@ -108,7 +107,7 @@ impl JobMachine {
             if facts.len() == n_facts {
                 return self.end_in_short(&facts, fault);
             }
-            // What is only for people must not keep the rest from being taken back.
+            // Log lines must not block the rest of the rollback.
             self.pending = facts;
             return self.commit(After::Undo);
         };

@@ -1,8 +1,8 @@
-//! Going on from the journal, after a crash or a change of leader.
+//! Resumes a job from its journal after a crash or a leader change.
 //!
-//! A call may be under way on a node that still follows the old leader. Before anything else is
-//! done, forward or back, that node learns of the present reign and says how the call ended; if it
-//! cannot say, the call is sent again under its id, which ends it one way or the other.
+//! A call may still be running on a node that follows the old leader. Before the job continues or
+//! rolls back, it sends that node the current master term, and the node returns the call's result.
+//! If the node has no result, the job resends the call with the same step ID, which resolves it.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
@@ -51,8 +51,7 @@ impl JobMachine {
         }
     }
 
-    /// Tells the node with the open call of the reign; `pause` is for the case that it cannot be
-    /// told.
+    /// Sends the master term to the node with the open call. `pause` is the delay before a retry.
     pub(super) fn install(&mut self, pause: Millis) -> Vec<JobEffect> {
         let Some((direction, seq, node)) = self.open_call() else { return Vec::new() };
         self.phase = Phase::Installing { pause };
@@ -68,7 +67,7 @@ impl JobMachine {
         let Some((direction, seq, _)) = self.open_call() else { return Vec::new() };
         match result {
             Ok(Some(result)) => self.on_acted(direction, seq, result, now),
-            // It may have been begun under the old reign: the node resolves that by the step's id.
+            // The call may have started in the old master term; the node deduplicates by step ID.
             Ok(None) => self.act(direction, seq, RETRY_FIRST, true),
             Err(fault) if fault.code == FaultCode::StaleToken => {
                 self.on_contested(direction, seq, fault, now)
@@ -87,8 +86,8 @@ impl JobMachine {
         }
     }
 
-    /// The call that may be under way on a node: that of the last step while going forward, that of
-    /// the step owed while unwinding.
+    /// The call that may be running on a node: the last step's action or, during a rollback, the
+    /// next undo.
     fn open_call(&self) -> Option<(Direction, u32, NodeUuid)> {
         let (direction, seq, act) = if self.unwinding.is_some() {
             let (idx, record) = self.owed()?;

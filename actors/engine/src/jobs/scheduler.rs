@@ -1,8 +1,8 @@
-//! Which job runs next (rows Q28–Q30, Q33).
+//! The job scheduler.
 //!
-//! Owns the order of the queue: by urgency, then the submitter with the fewest running jobs, then
-//! by age; among those whose dependencies have ended and that no filter holds back. A job that
-//! waits for a lock gives up its slot, and gets the next free one when it has the lock.
+//! Of the jobs whose dependencies have ended and that no filter holds back, it picks by priority,
+//! then the submitter with the fewest running jobs, then by age. A job that waits for a lock gives
+//! up its slot, and gets the next free one once it has the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,25 +19,24 @@ use crate::state::ClusterState;
 /// Whether a queued job may begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// Nothing is in its way.
     Ready,
-    /// Another job must end first.
+    /// This job must end first.
     Waits(JobId),
-    /// It can never begin.
+    /// The job can never begin.
     Fails(Fault),
 }
 
-/// The queue of one leader. Rebuilt from the state at its takeover.
+/// The master's job queue. It is rebuilt from the replicated state after a takeover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Scheduler {
-    /// Submitted since the last look at the state.
+    /// Jobs that [`Scheduler::next`] has not examined yet.
     new: BTreeSet<(i8, JobId)>,
     queued: BTreeMap<Lane, BTreeSet<(i8, JobId)>>,
     priorities: BTreeMap<JobId, i8>,
     running: Slots,
-    /// They have got the locks that they waited for, and need a slot again.
+    /// Jobs that have been granted their locks and need a slot again.
     unblocked: BTreeSet<JobId>,
-    /// What the filters say about queued and running jobs, so that each job is matched once.
+    /// Cached filter results for queued and running jobs, so that each job is matched only once.
     verdicts: BTreeMap<JobId, Verdict>,
 }
 
@@ -49,7 +48,7 @@ impl Scheduler {
         }
     }
 
-    /// A job has ended, or was canceled before it began.
+    /// Removes a job that has ended or was canceled before it began.
     pub fn ended(&mut self, job: JobId) {
         self.running.remove(job);
         self.unblocked.remove(&job);
@@ -62,7 +61,7 @@ impl Scheduler {
         }
     }
 
-    /// A job that has not begun is urgent in another way.
+    /// Changes the priority of a queued job.
     pub fn reprioritize(&mut self, job: JobId, priority: i8) {
         let Some(known) = self.priorities.get_mut(&job) else { return };
         let before = std::mem::replace(known, priority);
@@ -73,18 +72,19 @@ impl Scheduler {
         }
     }
 
-    /// A job that has begun waits for a lock.
+    /// Frees the slot of a running job that now waits for a lock.
     pub fn blocked(&mut self, job: JobId) {
         self.unblocked.remove(&job);
         self.running.block(job);
     }
 
-    /// It has the lock now. It may continue when [`Scheduler::continuing`] names it.
+    /// Records that a job has its lock. It may continue once [`Scheduler::continuing`] returns it.
     pub fn unblocked(&mut self, job: JobId) {
         self.unblocked.insert(job);
     }
 
-    /// The jobs that get a slot again. Ask this before [`Scheduler::next`]: they hold locks.
+    /// Gives free slots to unblocked jobs and returns those jobs. Call this before
+    /// [`Scheduler::next`], because they hold locks.
     pub fn continuing(&mut self, running_max: usize) -> Vec<JobId> {
         let gets_slot = |job: &JobId| {
             let Some(lane) = self.running.blocked_lane(*job).cloned() else { return true };
@@ -97,14 +97,14 @@ impl Scheduler {
         self.unblocked.extract_if(.., gets_slot).collect()
     }
 
-    /// The filters have changed: all jobs are matched again.
+    /// Matches all jobs again after the filters have changed.
     pub fn filters_changed(&mut self, state: &ClusterState) {
         for (job, known) in &mut self.verdicts {
             if let Some(record) = state.jobs.get(job) {
                 *known = verdict(state, record);
             }
         }
-        // Those that are rejected now must not wait for a free place to end.
+        // A job that is now rejected must not wait for a free slot just to end.
         let is_rejected =
             |(_, job): &(i8, JobId)| matches!(self.verdicts.get(job), Some(Verdict::Rejected(_)));
         for queue in self.queued.values_mut() {
@@ -147,12 +147,12 @@ impl Scheduler {
         self.running.contains(job)
     }
 
-    /// The jobs to begin now, so that at most `running_max` run. Those that can never begin are
-    /// among them: beginning ends them.
+    /// Returns the jobs to start now, keeping at most `running_max` running. This includes jobs
+    /// that can never begin, because starting them makes them fail.
     ///
-    /// Those that have begun under an earlier leader come first and whatever the limit: they may
-    /// hold locks that all others would wait for. So does a job that only changes the limit, or
-    /// nobody could raise it while it is reached.
+    /// Jobs that began under an earlier leader come first and ignore the limit, as they may hold
+    /// locks that all others need. So does a job that only changes the limit; otherwise the limit
+    /// could not be raised once it is reached.
     pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
         let mut begun = Vec::new();
         for (priority, job) in std::mem::take(&mut self.new) {
@@ -202,14 +202,14 @@ impl Scheduler {
         Some((lane.clone(), priority, job))
     }
 
-    /// How many have begun and not ended.
+    /// The number of jobs that have begun and not ended.
     #[must_use]
     pub fn n_running(&self) -> usize {
         self.running.all().count()
     }
 }
 
-/// Whether a job begins whatever the limit.
+/// Whether a job may start regardless of the limit on running jobs.
 fn is_unlimited(state: &ClusterState, record: &JobRecord) -> bool {
     let changes_limit = |op: &OpCode| match op {
         OpCode::ClusterSetParams(op) => op.max_running_jobs.is_some(),

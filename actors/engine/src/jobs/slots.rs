@@ -1,4 +1,4 @@
-//! How the running slots are shared among those who submit jobs.
+//! Shares the slots for running jobs among submitters.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use gantry_model::jobs::JobRecord;
 use crate::state::Submitter;
 
 /// How many jobs of a lane may wait for locks before the next ones stay queued. Each holds the
-/// cluster's lock in shared mode, so adding or removing a node waits for all of them.
+/// big lock in shared mode, so adding or removing a node waits for all of them.
 const BLOCKED_MAX: usize = 100;
 const TENANT_BLOCKED_MAX: usize = 2;
 
@@ -32,7 +32,7 @@ impl Lane {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Slots {
     active: BTreeMap<JobId, Lane>,
-    /// They wait for a lock, or for a slot afterwards.
+    /// Jobs that are waiting for a lock, or for a slot after getting it.
     blocked: BTreeMap<JobId, Lane>,
 }
 
@@ -72,8 +72,8 @@ impl Slots {
         self.count(|other| *other == lane.submitter)
     }
 
-    /// Fencing and the watcher each have `running_max` slots of their own. Users share as many: a
-    /// tenant gets a quarter of them, and all tenants together leave a quarter.
+    /// Fencing and the watcher each have `running_max` slots of their own. Users share another
+    /// `running_max`: one tenant may use a quarter, and all tenants together must leave a quarter.
     pub(super) fn is_free_for(&self, lane: &Lane, running_max: usize) -> bool {
         let n_of_tenants = self.count(|other| matches!(other, Submitter::Tenant(_)));
         let n_of_users =

@@ -1,4 +1,4 @@
-//! Tests of the job machine, driven against a real state, a real lock table and a world of disks.
+//! Tests of the job machine against a real cluster state, a real lock table and fake nodes.
 
 mod canceling;
 mod crashes;

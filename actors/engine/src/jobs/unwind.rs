@@ -1,4 +1,5 @@
-//! Taking back: from the journal alone, last step first, never through a logical unit.
+//! Rollback of a failed opcode. It undoes the steps in reverse order and uses only the journal,
+//! never the logical unit.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
@@ -17,11 +18,13 @@ impl JobMachine {
         self.commit(After::Undo)
     }
 
-    /// The last step whose undo is owed: its act may have had an effect, and it has not been taken
-    /// back. A change of the configuration had its effect with the commit of its beginning; a call
-    /// may have had one whatever its result says, and calls are absolute, so undoing one that had
-    /// none does no harm. What is settled is not owed any more, nor what may be: taking back what a
-    /// step has built on is worse than leaving it to whoever looks.
+    /// Returns the last step that still has to be undone: its action may have had an effect, and
+    /// it has not been rolled back yet.
+    ///
+    /// A configuration change takes effect when the start of its step is committed. A call may have
+    /// had an effect whatever its result says, and calls set an absolute state, so undoing one that
+    /// had no effect is harmless. Steps that are or may be settled are skipped: undoing something
+    /// that a later step depends on is worse than leaving it for the administrator.
     pub(super) fn owed(&self) -> Option<(usize, &StepRecord)> {
         let may_be_done = |record: &StepRecord| match &record.result {
             Some(StepResult::Done(_)) => true,
@@ -40,8 +43,8 @@ impl JobMachine {
             .find(|(_, record)| is_undone(&record.step) && record.undone.is_none())
     }
 
-    /// Notes that the call of a step certainly had no effect, so that a node which cannot be
-    /// reached need not be reached to take nothing back.
+    /// Records that the call of a step certainly had no effect, so that the rollback does not wait
+    /// for an unreachable node on which there is nothing to undo.
     pub(super) fn owe_nothing(&mut self, seq: u32) {
         let op_idx = self.op_number();
         let Some(record) = self.steps.get_mut(seq as usize) else { return };
@@ -76,7 +79,7 @@ impl JobMachine {
         }
     }
 
-    /// An undo that fails is said and recorded; the others are still owed.
+    /// Records the result of an undo action. A failure is logged, and the rollback continues.
     pub(super) fn on_undone(
         &mut self,
         seq: u32,

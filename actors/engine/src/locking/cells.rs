@@ -1,7 +1,7 @@
-//! Who holds and who wants each lock: the index behind the table.
+//! The lock table's index of holders and waiters, by lock.
 //!
-//! Owns which locks are in each other's way: a lock and itself, a set and the members of its level
-//! (L12). Called by the table only. Deliberately absent: attempts, rules of order, decisions.
+//! The index knows which locks can conflict: a lock with itself, and a set lock with the members
+//! of its level. It makes no decisions; attempts and ordering rules are the table's concern.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,18 +11,19 @@ use gantry_model::jobs::locks::{LockLevel, LockMember, LockMode, LockName};
 
 use super::order;
 
-/// A place in the queue: lower goes first. The job is the age, because ids of jobs only grow and,
-/// unlike an order of arrival, survive a change of leader (L18).
+/// The sort key of a wait queue; lower values go first. The job ID stands for the job's age,
+/// because job IDs only grow and, unlike the order of arrival, survive a leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Urgency {
     pub(super) priority: i8,
     pub(super) job: JobId,
 }
 
-/// An entry of a queue. The urgency may be inherited, so the job is named once more.
+/// An entry in a wait queue. It names the waiting job separately, because the queue priority may be
+/// inherited from another job.
 pub(super) type Turn = (Urgency, JobId);
 
-/// The modes in which others are in the way of this mode.
+/// Returns the modes that conflict with `mode`.
 fn rivals(mode: LockMode) -> &'static [LockMode] {
     match mode {
         LockMode::Shared => &[LockMode::Exclusive],
@@ -30,7 +31,7 @@ fn rivals(mode: LockMode) -> &'static [LockMode] {
     }
 }
 
-/// Claims by mode. The count is 1, except where one entry stands for all members of a level.
+/// Counted claims on a lock, by mode. A count exceeds 1 only in the aggregate of a level's members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Claims<K> {
     shared: BTreeMap<K, u32>,
@@ -77,7 +78,7 @@ impl<K: Ord + Copy> Claims<K> {
     }
 }
 
-/// One lock, or all members of a level taken together.
+/// The holders and waiters of one lock, or of all members of a level taken together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Cell {
     held: Claims<JobId>,
@@ -89,7 +90,8 @@ impl Cell {
         self.held.is_empty() && self.wanted.is_empty()
     }
 
-    /// Others that hold it in the way of `mode`. A job may come twice.
+    /// Returns the other jobs that hold this lock in a mode that conflicts with `mode`. A job may
+    /// appear twice.
     pub(super) fn holders_against(
         &self,
         mode: LockMode,
@@ -101,8 +103,7 @@ impl Cell {
             .filter(move |job| *job != me)
     }
 
-    /// Among those that want it in the way of `mode` and are more urgent: the least urgent, which
-    /// is the one that goes immediately before.
+    /// Returns the conflicting waiter that is immediately ahead of `queue_priority` in the queue.
     pub(super) fn nearest_ahead(&self, mode: LockMode, urgency: Urgency) -> Option<JobId> {
         rivals(mode)
             .iter()
@@ -114,7 +115,7 @@ impl Cell {
             .map(|(_, job)| job)
     }
 
-    /// The most urgent of the others that want it in the way of `mode`.
+    /// Returns the best queue priority among the other waiters that conflict with `mode`.
     pub(super) fn first_wanted_against(&self, mode: LockMode, me: JobId) -> Option<Urgency> {
         rivals(mode)
             .iter()
@@ -125,7 +126,7 @@ impl Cell {
             .min()
     }
 
-    /// Another job that wants it exclusively and holds `base` in some mode.
+    /// Finds another job that waits for this lock in exclusive mode and holds `base` in any mode.
     pub(super) fn exclusive_wanter_holding(&self, base: &Self, me: JobId) -> Option<JobId> {
         let mut wanters = self.wanted.exclusive.keys().map(|(_, job)| *job);
         wanters.find(|job| *job != me && base.is_held_by(*job))
@@ -135,7 +136,7 @@ impl Cell {
         self.held.shared.contains_key(&job) || self.held.exclusive.contains_key(&job)
     }
 
-    /// The mode it is held in, and by whom.
+    /// Returns the mode in which the lock is held, and its holders.
     pub(super) fn holders(&self) -> (Option<LockMode>, Vec<JobId>) {
         for mode in [LockMode::Exclusive, LockMode::Shared] {
             let held = self.held.of(mode);
@@ -146,7 +147,7 @@ impl Cell {
         (None, Vec::new())
     }
 
-    /// Those who want it, first the one who goes first.
+    /// Returns the waiters in queue order.
     pub(super) fn queue(&self) -> Vec<(LockMode, JobId)> {
         let mut turns: Vec<(Turn, LockMode)> = Vec::new();
         for mode in [LockMode::Shared, LockMode::Exclusive] {
@@ -161,19 +162,19 @@ impl Cell {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Level {
     set: Cell,
-    /// All of `members` in one: the intents that a set lock has to respect (L12).
+    /// The aggregate of all `members`. These are the intention locks that a set lock must respect.
     any_member: Cell,
-    /// Only locks that somebody holds or wants.
+    /// Contains only locks that are held or waited for.
     members: BTreeMap<String, Cell>,
 }
 
-/// All locks that anybody holds or wants.
+/// All locks that are held or waited for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Cells {
     levels: [Level; LockLevel::ALL.len()],
-    /// Belongs to no level (L7): it implies no intent on the cluster's set.
+    /// The configuration lock. It belongs to no level, so it never conflicts with the cluster set.
     config: Cell,
-    /// How many locks are held, each counted once for every job that holds it.
+    /// The number of held locks. A shared lock counts once per holder.
     n_held: usize,
 }
 
@@ -182,7 +183,8 @@ impl Cells {
         &self.levels[level as usize]
     }
 
-    /// The lock itself, and what else can be in its way: a member's set, or a set's members.
+    /// Returns the lock itself and whatever else can conflict with it: the set for a member, or the
+    /// aggregate of the members for a set.
     pub(super) fn related(&self, name: &LockName) -> impl Iterator<Item = &Cell> + Clone {
         let level = self.level(name.level);
         let (own, other) = match &name.member {
@@ -193,17 +195,17 @@ impl Cells {
         own.into_iter().chain(other)
     }
 
-    /// The set of a level.
+    /// Returns the set lock of a level.
     pub(super) fn set(&self, level: LockLevel) -> &Cell {
         &self.level(level).set
     }
 
-    /// All members of a level in one.
+    /// Returns the aggregate of all members of a level.
     pub(super) fn any_member(&self, level: LockLevel) -> &Cell {
         &self.level(level).any_member
     }
 
-    /// The lock itself, if anybody holds or wants it.
+    /// Returns the lock itself, or `None` for a member that no job holds or waits for.
     pub(super) fn own(&self, name: &LockName) -> Option<&Cell> {
         match &name.member {
             LockMember::Set => Some(self.set(name.level)),
@@ -222,7 +224,7 @@ impl Cells {
         self.change(name, |cell| cell.held.remove(mode, job));
     }
 
-    /// How many locks are held, each counted once for every job that holds it.
+    /// Returns the number of held locks. A shared lock counts once per holder.
     pub(super) fn n_held(&self) -> usize {
         self.n_held
     }
@@ -235,8 +237,8 @@ impl Cells {
         self.change(name, |cell| cell.wanted.remove(mode, turn));
     }
 
-    /// Applies a change to a lock and to what stands for all members of its level. Locks of which
-    /// nothing is left are forgotten: the table is as large as what is held and wanted.
+    /// Applies `change` to a lock and to the aggregate of its level. Unused locks are removed, so
+    /// the table only grows with the number of locks that are held or waited for.
     fn change(&mut self, name: &LockName, change: impl Fn(&mut Cell)) {
         if order::is_config(name) {
             return change(&mut self.config);
@@ -246,7 +248,7 @@ impl Cells {
             return change(&mut level.set);
         };
         change(&mut level.any_member);
-        // One search in what may be a large map; a copy of the name costs less than a second one.
+        // The map may be large, so cloning the name is cheaper than a second lookup.
         match level.members.entry(member.clone()) {
             Entry::Occupied(mut known) => {
                 change(known.get_mut());
@@ -264,7 +266,7 @@ impl Cells {
         }
     }
 
-    /// All locks in the order in which they are acquired.
+    /// Returns all locks that are in use, in acquisition order.
     pub(super) fn all(&self) -> Vec<(LockName, &Cell)> {
         let mut all = Vec::new();
         for level in LockLevel::ALL {

@@ -1,8 +1,7 @@
-//! What is said to the lock table and what it answers.
+//! The events, effects and errors of [`LockTable::step`](super::LockTable::step).
 //!
-//! Owns the vocabulary of [`LockTable::step`](super::LockTable::step): events in, effects out, and
-//! the reasons of a refusal. Used by the lock actor and by tests. Deliberately absent: anything
-//! that is sent over a wire; those types are in `gantry_model::messages::locks`.
+//! None of these types is sent over the network. The wire types are in
+//! `gantry_model::messages::locks`.
 
 use std::collections::BTreeSet;
 
@@ -10,79 +9,79 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::jobs::locks::{LockChange, LockMode, LockName};
 
-/// Something that happened to the lock table.
+/// An input to the lock table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LockEvent {
-    /// A job wants to take, change and release locks, all or nothing (L10).
+    /// Acquires, converts and releases locks atomically.
     ///
-    /// A request that only releases never waits, and withdraws a pending request of its job (L16,
-    /// L17). The first request of a newer attempt gives up whatever the older attempt had; what a
-    /// new placement must keep is given to it by [`LockEvent::Restore`] first.
+    /// A request that only releases locks never waits, and it withdraws the job's pending request.
+    /// The first request of a newer attempt drops all locks of the older attempt. To keep them,
+    /// send [`LockEvent::Restore`] first.
     Acquire {
         job: JobId,
-        /// Which placement of it.
         attempt: JobAttempt,
-        /// Urgency; lower is more urgent.
+        /// The job's priority; lower values go first.
         priority: i8,
-        /// What to hold, change or release; the order in the list means nothing.
+        /// The locks to acquire, convert or release, in any order.
         changes: Vec<(LockName, LockChange)>,
     },
-    /// A job wants those of some locks that nobody holds or waits for; it never waits (L21).
+    /// Opportunistically acquires those of `names` that are free of conflicting holders and
+    /// waiters. It never waits.
     AcquireFree {
         job: JobId,
-        /// Which placement of it.
         attempt: JobAttempt,
-        /// With fewer than this many taken anew, none is taken.
+        /// If fewer locks than this are free, none is acquired.
         at_least: usize,
-        /// The candidates; those already held do not count.
+        /// The candidates. Locks that the job already holds do not count.
         names: Vec<LockName>,
-        /// How to hold them.
         mode: LockMode,
     },
-    /// A job gives up everything, held and asked for. Said only after the release is committed.
+    /// Releases all locks of a job and withdraws its pending request. Send it only after the
+    /// release is committed.
     Release { job: JobId },
-    /// A job holds exactly these, says the replicated state. For a new leader before it grants
-    /// anything, and for a new placement of a job. Success has no effect of its own.
+    /// Sets the locks of a job to those recorded in the replicated state. A new leader sends this
+    /// before it grants anything, and it is also sent for a new attempt of a job. Success produces
+    /// no reply.
     Restore {
         job: JobId,
-        /// Which placement of it.
         attempt: JobAttempt,
-        /// All that it holds.
+        /// All locks that the job holds.
         held: Vec<(LockName, LockMode)>,
     },
-    /// The urgency of a job's pending request changed; without one this is nothing (L63).
+    /// Changes the priority of a job's pending request. It is ignored if the job is not waiting.
     ChangePriority {
         job: JobId,
-        /// The new urgency; lower is more urgent.
+        /// The new priority; lower values go first.
         priority: i8,
     },
 }
 
-/// Something the lock actor has to tell a job.
+/// A message that the lock actor must deliver to a job.
 ///
-/// Each acquisition is answered exactly once by `Granted` or `Refused`; `Waiting` may come before.
+/// Each request gets exactly one `Granted` or `Refused`, which `Waiting` may precede.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LockEffect {
     /// The request is granted as a whole.
     Granted {
         job: JobId,
-        /// The attempt that asked.
+        /// The attempt that made the request.
         attempt: JobAttempt,
         /// Everything that the job holds now, ordered by name.
         held: Vec<(LockName, LockMode)>,
     },
-    /// The request is not granted and nothing of it was done.
+    /// The request is refused, and no part of it was applied.
     Refused {
         job: JobId,
-        /// The attempt that asked.
+        /// The attempt that made the request.
         attempt: JobAttempt,
         reason: LockRefusal,
     },
     /// The request is queued.
     Waiting {
         job: JobId,
-        /// Jobs that hold what it wants, and for each lock the nearest job ahead of it in the
-        /// queue. As of this moment; later see [`LockTable::blockers`](super::LockTable::blockers).
+        /// The jobs that hold conflicting locks and, for each lock, the nearest job ahead in the
+        /// queue. This is a snapshot; [`LockTable::blockers`](super::LockTable::blockers) returns
+        /// the current set.
         blockers: BTreeSet<JobId>,
     },
 }
@@ -90,16 +89,16 @@ pub enum LockEffect {
 /// Why a request was not granted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum LockRefusal {
-    /// The table knows a newer placement of the job.
+    /// The table knows a newer attempt of the job.
     #[error("an outdated attempt requested locks; the job now runs as attempt {known}")]
     StaleAttempt {
         /// The newest attempt known.
         known: JobAttempt,
     },
-    /// The job waits for another request (L17).
+    /// The job already has a pending request.
     #[error("the job requested locks while its previous request is still pending")]
     RequestPending,
-    /// More changes than a request may have.
+    /// The request exceeds the limit on changes.
     #[error("{n_changes} locks in one request, at most {max} are possible")]
     TooManyChanges {
         /// As many as were asked for.
@@ -107,29 +106,29 @@ pub enum LockRefusal {
         /// As many as may be.
         max: usize,
     },
-    /// One lock stands twice in the request.
+    /// The request names a lock twice.
     #[error("lock {name} is named twice in one request")]
     NamedTwice { name: LockName },
-    /// The lock comes before one that the job holds (L13).
+    /// In the acquisition order, the lock comes before one that the job holds.
     #[error("lock {name} was requested out of order: the job already holds {highest}")]
     OutOfOrder {
         name: LockName,
-        /// The last of the locks held.
+        /// The held lock that comes last in the acquisition order.
         highest: LockName,
     },
-    /// An exclusive member is wanted while its set is held shared (L14).
+    /// The job requests a member exclusively while it holds the member's set shared.
     #[error("lock {name} was requested exclusively while its set is held shared")]
     SetHeldShared { name: LockName },
-    /// Waiting would never end: the other one waits for this job in the same way (L15).
+    /// Waiting would deadlock, because the other job is already waiting for this one.
     #[error(
         "lock {name} cannot be taken: job {other} is waiting for this job in order to upgrade it"
     )]
     UpgradeContended {
         name: LockName,
-        /// Who came first.
+        /// The job that asked first.
         other: JobId,
     },
-    /// Fewer locks are free than were asked for at least (L21).
+    /// Fewer locks are free than the request needs.
     #[error("{n_free} of the locks are free, at least {at_least} are needed")]
     TooFewFree {
         /// So many could have been taken.
@@ -137,23 +136,23 @@ pub enum LockRefusal {
         /// So many were needed.
         at_least: usize,
     },
-    /// Two jobs cannot hold what the replicated state says they hold.
+    /// The replicated state gives conflicting locks to two jobs.
     #[error("lock {name} cannot be restored, job {owner} holds it")]
     RestoreConflict {
         name: LockName,
-        /// Who holds it, or a lock in conflict with it.
+        /// The job that holds this lock or a conflicting one.
         owner: JobId,
     },
-    /// An earlier request ends because its job gave it up.
+    /// The job withdrew its pending request.
     #[error("the request for locks was withdrawn")]
     Withdrawn,
-    /// An earlier request ends because its job is placed anew.
+    /// A newer attempt of the job replaced the one that made the pending request.
     #[error("the request for locks was superseded by attempt {by}")]
     Superseded { by: JobAttempt },
 }
 
 impl LockRefusal {
-    /// The code by which others know this refusal.
+    /// Returns the fault code for this error.
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
@@ -186,13 +185,13 @@ impl LockRefusal {
         }
     }
 
-    /// Whether this answers a request that was pending already, not the one in the event.
+    /// Whether this error refers to an earlier pending request instead of the current event.
     #[must_use]
     pub fn answers_earlier_request(&self) -> bool {
         matches!(self, Self::Withdrawn | Self::Superseded { .. })
     }
 
-    /// The refusal as it is sent.
+    /// Converts the error to its wire format.
     #[must_use]
     pub fn to_fault(&self) -> Fault {
         let fault = Fault::new(self.code(), self.to_string());

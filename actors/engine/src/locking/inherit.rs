@@ -1,8 +1,7 @@
-//! With which urgency a request waits.
+//! Priority inheritance.
 //!
-//! Owns the rule that a waiting job is as urgent as the most urgent job that waits for what it
-//! holds, directly or along a chain. The argument against deadlock rests on it (see the module,
-//! point 1). Called by the table and its queue only.
+//! A waiting job inherits the best queue priority of all jobs that wait, directly or transitively,
+//! for a lock that it holds. Point 1 of the deadlock argument in the parent module relies on this.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use super::cells::Urgency;
 use super::table::{LockTable, Ripple, wants};
 
 impl LockTable {
-    /// Raises a waiting job to the urgency of those who wait for what it holds already.
+    /// Raises a waiting job to the best queue priority of the jobs that wait for its locks.
     pub(super) fn inherit(&mut self, job: JobId, ripple: &mut Ripple) {
         let Some(owner) = self.owners.get(&job) else { return };
         let waiting = owner.held.iter().filter_map(|(name, mode)| {
@@ -24,7 +23,7 @@ impl LockTable {
         }
     }
 
-    /// Raises those who hold what a waiting job wants, and those who hold what they want.
+    /// Passes a waiting job's queue priority on to the holders that block it, transitively.
     pub(super) fn pass_on(&mut self, job: JobId, ripple: &mut Ripple) {
         let mut givers = vec![job];
         while let Some(giver) = givers.pop() {
@@ -38,9 +37,9 @@ impl LockTable {
         }
     }
 
-    /// Takes back what jobs have inherited: `given` was the urgency of a job that waits for `heirs`
-    /// no more or less urgently. An urgency names the job that it comes from, so those who have it
-    /// from there are exactly those who have this value.
+    /// Revokes an inherited queue priority, because the job it came from no longer waits for
+    /// `heirs` or now has a lower priority. A queue priority names its source job, so the jobs that
+    /// inherited it are exactly those whose value equals `revoked`.
     pub(super) fn disinherit(
         &mut self,
         heirs: BTreeSet<JobId>,
@@ -73,7 +72,7 @@ impl LockTable {
         }
     }
 
-    /// A new priority of a waiting job; a job that does not wait has none here.
+    /// Changes the priority of a waiting job. Does nothing if the job is not waiting.
     pub(super) fn change_priority(&mut self, job: JobId, priority: i8, ripple: &mut Ripple) {
         let owner = self.owners.get_mut(&job);
         let Some(pending) = owner.and_then(|owner| owner.pending.as_mut()) else { return };
@@ -88,7 +87,8 @@ impl LockTable {
         }
     }
 
-    /// Makes a waiting job more urgent, if that is more; it may pass others then.
+    /// Moves a waiting job forward if `queue_priority` is better than its current one, and returns
+    /// whether it moved.
     fn raise(&mut self, job: JobId, urgency: Urgency, ripple: &mut Ripple) -> bool {
         let more = self.pending(job).is_some_and(|pending| urgency < pending.urgency);
         if more {

@@ -1,58 +1,63 @@
-//! The lock table: who holds which lock, who waits for what, who is next (rows L1–L76).
+//! The lock table: lock ownership and wait queues for jobs.
 //!
-//! [`LockTable`] owns ownership of locks and the queue for them. The lock actor on the leader
-//! drives it, one event at a time; tests drive it the same way. Deliberately absent: time (nobody
-//! is timed out; who loses patience changes priority or withdraws), the journal (a release is said
-//! here only after it is committed), life and death of jobs (of a dead one somebody says
-//! [`LockEvent::Release`]), and memory of jobs that neither hold nor want anything: that a late
-//! message of an ended attempt is refused is the lock actor's duty, which knows the jobs.
+//! The lock actor on the leader feeds [`LockTable`] one event at a time, and so do the tests. The
+//! table leaves the following to its caller:
 //!
-//! # In the way
+//! - Timeouts. A job that has waited too long changes its priority or withdraws its request.
+//! - The journal. A release must be committed before the table learns of it.
+//! - Job lifetimes. The caller sends [`LockEvent::Release`] for a dead job.
+//! - Late messages from finished attempts. The table forgets jobs that neither hold nor wait for a
+//!   lock, so the lock actor has to reject such messages.
 //!
-//! Two jobs are in each other's way at a lock, or at a set and a member of its level, unless both
-//! want or hold it shared (L12). A request is granted as a whole when nobody who *holds* is in its
-//! way, and nobody who *waits* and is more urgent is (L10, L73). What a job asks for and has
-//! already, by the lock itself or by its set in a sufficient mode, is *covered* and cannot wait.
+//! # Conflicts
 //!
-//! Urgency is priority, then age, and the age of a job is its id (L18). A waiting job that holds
-//! what others wait for inherits the urgency of the most urgent of them, directly or along a chain.
+//! Two jobs conflict on the same lock, or on a set lock and a member of its level, unless both use
+//! shared mode. A request is granted atomically once it conflicts with no holder and with no waiter
+//! that is ahead of it. A requested lock is *covered* if the job already holds that lock or its set
+//! in a sufficient mode. A covered lock never causes a wait.
 //!
-//! # Why nobody waits for ever (L24)
+//! Waiters are ordered by *queue priority*: first by job priority, then by age, which is the job
+//! ID. A waiting job inherits the best queue priority of all jobs that wait for its locks, directly
+//! or transitively.
 //!
-//! Say X → Y when X waits and Y is in its way: a *holder edge* if Y holds, a *queue edge* if Y
-//! waits and is more urgent. If no circle of jobs can close, somebody can always go on.
+//! # Freedom from deadlock
 //!
-//! 1. *Queue edges close no circle that holder edges do not close.* By inheritance a holder edge X
-//!    → Y to a waiting Y implies that Y is at least as urgent as X; a queue edge implies that Y is
-//!    strictly more urgent. Around a circle urgency never falls, so no edge of it is a queue edge.
-//! 2. *Holder edges.* What a waiting job wants is not covered and so not below the highest lock
-//!    it holds (L13). Follow a circle X₁ → X₂ → …, Xᵢ wanting aᵢ and hindered by bᵢ which Xᵢ₊₁
-//!    holds: aᵢ₊₁ is not below bᵢ. If bᵢ is aᵢ, or a member where aᵢ is the set, the wants do not
-//!    fall. If bᵢ is the set of aᵢ, the next one wants that set itself (an upgrade) or something
-//!    behind all members: an exclusive member is refused to it (L14), a shared one is covered.
-//!    So either no want in the circle falls, then all are equal and two jobs upgrade one lock; or
-//!    one falls, then one job upgrades a set held shared and another wants an exclusive member
-//!    while it holds a member of that level. (A longer circle would pass a job that wants a member
-//!    of the level exclusively, and such a job is hindered by the upgrader directly.)
-//! 3. Both pairs are found when the second of the two asks, and that one is refused at once,
-//!    retryable: [`LockRefusal::UpgradeContended`]. Nothing else can bring such a pair about,
-//!    because a job that waits cannot take anything.
+//! In the wait-for graph, X → Y means that X waits and Y blocks it. The edge is a *holder edge* if
+//! Y holds a conflicting lock, and a *queue edge* if Y is a conflicting waiter ahead of X. As long
+//! as the graph has no cycle, some job can make progress.
 //!
-//! One request per job at a time (L17) is what makes "wants" one set of locks. That releases never
-//! wait (L16) ends every edge into a job that ends.
+//! 1. *No cycle contains a queue edge.* Because of inheritance, a holder edge X → Y to a waiting Y
+//!    implies that Y's queue priority is at least as good as X's. A queue edge implies that it is
+//!    strictly better. The priority never gets worse along a cycle, so it cannot get better either.
+//! 2. *Only two cycles of holder edges are possible.* A lock that a job waits for is not covered,
+//!    so it is not below the job's highest held lock. Consider a cycle X₁ → X₂ → …, in which Xᵢ
+//!    waits for aᵢ and is blocked by bᵢ, held by Xᵢ₊₁. Then aᵢ₊₁ is not below bᵢ. If bᵢ is aᵢ, or a
+//!    member of the set aᵢ, the requested locks do not decrease. If bᵢ is the set of aᵢ, the next
+//!    job waits either for that set (an upgrade) or for a lock above all its members, because an
+//!    exclusive member would be refused and a shared member is covered. That leaves two cases:
+//!    - The requested locks never decrease. Then they are all equal: two jobs upgrade one lock.
+//!    - They decrease somewhere. Then one job upgrades a shared set, while another job that holds a
+//!      member of that level waits for an exclusive member. (A longer cycle would include a job
+//!      that waits for an exclusive member, and the upgrader blocks such a job directly.)
+//! 3. The table detects both cases when the second job makes its request, and refuses it at once
+//!    with the retryable [`LockRefusal::UpgradeContended`]. The cases cannot arise in any other
+//!    way, because a waiting job cannot acquire anything.
 //!
-//! # Why nobody is passed by for ever (L73)
+//! Each job has at most one pending request, so it waits for a single set of locks. Releases never
+//! wait, so all edges to a job disappear when that job ends.
 //!
-//! A job is passed only by more urgent jobs, of which there are finitely many at its own priority
-//! (older ones), and by those that already hold what a more urgent job waits for. Against an
-//! endless stream of more urgent priority helps only [`LockEvent::ChangePriority`].
+//! # Freedom from starvation
 //!
-//! # What it costs
+//! A waiter is overtaken only by jobs with a better queue priority, and by jobs that hold a lock
+//! that such a job waits for. At the waiter's own priority, these are the finitely many older jobs.
+//! Only [`LockEvent::ChangePriority`] helps against an endless stream of higher-priority jobs.
 //!
-//! An acquisition costs its own locks, and when it has to wait also the jobs in its way and what
-//! its owner holds. Each waiting job watches one job that is in its way, at one lock; only when
-//! that one gives up something there, or falls behind in the queue, is the waiting job looked at
-//! again. Of a long queue for one lock each release wakes one.
+//! # Cost
+//!
+//! The cost of a request depends on the number of its locks. If it has to wait, the cost also
+//! depends on its blockers and on the locks that the job holds. Each waiter watches one blocker on
+//! one lock, and is checked again only when that blocker releases or downgrades the lock or falls
+//! behind in the queue. In a long queue for one lock, each release therefore wakes only one job.
 
 mod cells;
 mod event;

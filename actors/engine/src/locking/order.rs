@@ -1,7 +1,6 @@
-//! The rules that a request is held to before it may wait: L7, L13, L14.
+//! Validation of lock requests: the acquisition order, and which locks a job's held locks cover.
 //!
-//! Owns the acquisition order and what it means that a lock is covered by those held. Called by the
-//! table only, except for the name of the configuration lock. Deliberately absent: other jobs.
+//! These rules depend only on the requesting job, never on other jobs.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +8,20 @@ use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, Loc
 
 use super::event::LockRefusal;
 
-/// Most changes in one request.
+/// The maximum number of changes in one request.
 ///
-/// Lower: opcodes that name each instance of a big cluster (20,000 of them, with nodes and their
-/// resources) have to take the set instead and lock out everybody. Higher: one message keeps the
-/// lock actor busy for longer than a hundred milliseconds, during which nobody is granted anything.
+/// With a lower limit, opcodes that name every instance of a large cluster (20,000, plus nodes and
+/// node resources) would have to take the set lock and block all other jobs. With a higher limit,
+/// one message could occupy the lock actor for more than 100 ms, during which it grants nothing.
 pub const CHANGES_PER_REQUEST_MAX: usize = 65_536;
 
-/// What a job holds.
+/// The locks that a job holds.
 pub(super) type Held = BTreeMap<LockName, LockMode>;
 
 const CONFIG: &str = "config";
 
-/// The configuration lock, `cluster/config` (L7). It comes after all others, so it may be taken at
-/// any point; it is no member of the cluster level's set.
+/// Returns the name of the configuration lock, `cluster/config`. It comes last in the acquisition
+/// order, so it may be taken at any point. It is not a member of the cluster level's set.
 #[must_use]
 pub fn config_lock() -> LockName {
     LockName { level: LockLevel::Cluster, member: LockMember::One(CONFIG.into()) }
@@ -33,23 +32,23 @@ pub(super) fn is_config(name: &LockName) -> bool {
         && matches!(&name.member, LockMember::One(member) if member == CONFIG)
 }
 
-/// Sorts in the global order: by name, but the configuration lock last.
+/// Returns the sort key for the acquisition order: by name, but with the configuration lock last.
 fn place(name: &LockName) -> (bool, &LockName) {
     (is_config(name), name)
 }
 
-/// One change, and whether anybody can be in its way.
+/// One validated change in a lock request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Ask {
     pub(super) name: LockName,
     pub(super) change: LockChange,
-    /// Not a release and not covered by what the job holds. What a job holds does not change while
-    /// it waits, so neither does this.
+    /// Whether the change can conflict with other jobs, that is, it is neither a release nor
+    /// covered by the job's locks. A waiting job's locks do not change, so this stays valid.
     wanted: bool,
 }
 
 impl Ask {
-    /// The mode in which this has to be obtained from others.
+    /// Returns the mode to acquire, or `None` if the change cannot conflict with other jobs.
     pub(super) fn wanted(&self) -> Option<LockMode> {
         match self.change {
             LockChange::Hold(mode) if self.wanted => Some(mode),
@@ -58,7 +57,7 @@ impl Ask {
     }
 }
 
-/// Turns changes into a request, ordered by name, or says which rule they break.
+/// Validates `changes` against the job's held locks and sorts them by name.
 pub(super) fn request(
     changes: Vec<(LockName, LockChange)>,
     held: Option<&Held>,
@@ -77,7 +76,7 @@ pub(super) fn request(
     changes.into_iter().map(|(name, change)| judge(name, change, held, highest)).collect()
 }
 
-/// Sorts by name; refuses what is named twice.
+/// Sorts `changes` by name. Fails if a lock appears twice.
 pub(super) fn distinct<T>(
     mut changes: Vec<(LockName, T)>,
 ) -> Result<Vec<(LockName, T)>, LockRefusal> {
@@ -115,7 +114,7 @@ pub(super) fn is_member(name: &LockName) -> bool {
     name.member != LockMember::Set && !is_config(name)
 }
 
-/// Whether what is held, the lock or its set, keeps all others away that `mode` would.
+/// Whether the job already holds the lock or its set in at least `mode`.
 pub(super) fn is_covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
     let suffices = |name: &LockName| held.get(name).is_some_and(|has| *has >= mode);
     suffices(name) || is_member(name) && suffices(&LockName::set(name.level))

@@ -1,7 +1,7 @@
-//! How requests wait: who is in the way, who is looked at again and when.
+//! Queueing of lock requests: blocking, deadlock detection and wake-ups.
 //!
-//! Owns the watching: each waiting job watches one job that is in its way, and is looked at again
-//! only when that one gives something up or falls behind. Called by the table only.
+//! Each waiting job watches one of its blockers. It is checked again only when that blocker gives
+//! up a lock or falls behind in the queue.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use super::order::{self, Ask};
 use super::table::{LockTable, Pending, Ripple, wants};
 
 impl LockTable {
-    /// Somebody in the way of a request, and the lock wanted there. In a queue it is the one
-    /// immediately before: then a release wakes the next in line and not the whole queue.
+    /// Finds one job that blocks a request, and the lock on which it does. The waiter immediately
+    /// ahead is preferred, so that a release wakes only the next job and not the whole queue.
     pub(super) fn obstacle<'a>(
         &self,
         job: JobId,
@@ -30,7 +30,7 @@ impl LockTable {
         })
     }
 
-    /// All who hold what a request wants.
+    /// Returns all jobs that hold a lock that conflicts with the request.
     pub(super) fn holders_against(&self, job: JobId, asks: &[Ask]) -> BTreeSet<JobId> {
         wants(asks)
             .flat_map(|(name, mode)| {
@@ -40,8 +40,8 @@ impl LockTable {
             .collect()
     }
 
-    /// Refuses a request that would wait for a job which waits for this one: the two pairs that
-    /// the order of locks does not rule out (see the module, point 2).
+    /// Refuses a request that would deadlock. This detects the two cases that the acquisition order
+    /// does not rule out (see point 2 in the parent module).
     pub(super) fn refuse_circle(&self, job: JobId, asks: &[Ask]) -> Result<(), LockRefusal> {
         let Some(owner) = self.owners.get(&job) else { return Ok(()) };
         for (name, _) in wants(asks).filter(|(_, mode)| *mode == LockMode::Exclusive) {
@@ -57,21 +57,23 @@ impl LockTable {
         Ok(())
     }
 
-    /// The job upgrades a set: who wants a member exclusively and holds one?
+    /// If `name` is a set that the job upgrades, finds a job that holds one of its members and
+    /// waits for an exclusive member.
     fn against_set(&self, name: &LockName, job: JobId) -> Option<JobId> {
         let members = self.cells.any_member(name.level);
         let is_set = name.member == LockMember::Set;
         members.exclusive_wanter_holding(members, job).filter(|_| is_set)
     }
 
-    /// The job wants a member exclusively: if it holds one, who upgrades the set?
+    /// If `name` is a member and the job holds a member of the same level, finds a job that waits
+    /// to upgrade the set.
     fn against_member(&self, name: &LockName, job: JobId) -> Option<JobId> {
         let set = self.cells.set(name.level);
         let holds_one = self.cells.any_member(name.level).is_held_by(job);
         set.exclusive_wanter_holding(set, job).filter(|_| holds_one && order::is_member(name))
     }
 
-    /// Puts a request into the queues. Whom it watches is decided when the ripple settles.
+    /// Adds a request to the wait queues. [`Self::settle`] later picks the blocker to watch.
     pub(super) fn enqueue(
         &mut self,
         job: JobId,
@@ -105,11 +107,11 @@ impl LockTable {
         self.forget_if_idle(job);
     }
 
-    /// Looks at all jobs woken, the most urgent first, and grants what can be granted.
+    /// Checks all woken jobs in queue order and grants the requests that are no longer blocked.
     pub(super) fn settle(&mut self, ripple: &mut Ripple) {
         let mut turns = BTreeSet::new();
         loop {
-            // Granting changes nobody's urgency, so a turn once noted stays right.
+            // Granting does not change any queue priority, so the collected entries stay valid.
             turns.extend(std::mem::take(&mut ripple.woken).into_iter().filter_map(|job| {
                 let pending = self.pending(job)?;
                 Some((pending.urgency, job))
@@ -130,7 +132,7 @@ impl LockTable {
         }
     }
 
-    /// Takes a request out of the queues. Those who watch its job stay as they are.
+    /// Removes a job's request from the wait queues. The job's own watchers are left in place.
     fn dequeue(&mut self, job: JobId) -> Option<(JobAttempt, Vec<Ask>)> {
         self.watch(job, None);
         let owner = self.owners.get_mut(&job)?;

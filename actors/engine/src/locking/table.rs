@@ -1,7 +1,6 @@
-//! The table: events in, effects out.
+//! The lock table's event handling, from a job's first request to its release.
 //!
-//! Owns the life of an owner, from its first request to its release. How requests wait is in
-//! `queue`, whose urgency they wait with in `inherit`.
+//! Waiting is implemented in `queue`, and priority inheritance in `inherit`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,49 +11,48 @@ use super::cells::{Cells, Urgency};
 use super::event::{LockEffect, LockEvent, LockRefusal};
 use super::order::{self, Ask, Held};
 
-/// Who holds which lock and who waits. See the module for the rules.
+/// The holders and waiters of all locks. The module documentation explains the rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LockTable {
-    /// Only jobs that hold or want something.
+    /// Contains only jobs that hold or wait for a lock.
     pub(super) owners: BTreeMap<JobId, Owner>,
     pub(super) cells: Cells,
 }
 
-/// A job that holds or wants locks.
+/// A job that holds or waits for locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Owner {
     pub(super) attempt: JobAttempt,
     pub(super) held: Held,
     pub(super) pending: Option<Pending>,
-    /// Waiting jobs to be looked at when this one gives up what is in their way, and the lock that
-    /// each of them wants there.
+    /// The waiting jobs to check again when this job gives up a lock.
     pub(super) watchers: BTreeSet<Watcher>,
 }
 
-/// A waiting job, after the lock at which it is hindered.
+/// A lock and a job that is blocked on it.
 pub(super) type Watcher = (LockName, JobId);
 
-/// A request that waits.
+/// A queued request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pending {
     pub(super) asks: Vec<Ask>,
     pub(super) priority: i8,
-    /// Its own or an inherited one; under this it stands in the queues.
+    /// The request's sort key in the wait queues. It may be inherited from another job.
     pub(super) urgency: Urgency,
-    /// One job in its way, and at which lock: as long as that one stays there, so does this.
+    /// One blocker and the lock on which it blocks. The request waits as long as that holds.
     pub(super) watched: Option<(JobId, LockName)>,
 }
 
-/// What an event has brought about so far.
+/// The effects that accumulate while the table handles one event.
 #[derive(Default)]
 pub(super) struct Ripple {
     pub(super) effects: Vec<LockEffect>,
-    /// Waiting jobs that may have nobody in their way any more.
+    /// Waiting jobs that may no longer be blocked.
     pub(super) woken: BTreeSet<JobId>,
 }
 
 impl LockTable {
-    /// Applies one event. The effects are in the order in which they came about.
+    /// Applies one event and returns its effects in the order in which they occurred.
     #[must_use]
     pub fn step(&mut self, event: LockEvent) -> Vec<LockEffect> {
         let mut ripple = Ripple::default();
@@ -80,7 +78,7 @@ impl LockTable {
         ripple.effects
     }
 
-    /// What a job holds, ordered by name.
+    /// Returns the locks that a job holds, ordered by name.
     pub fn held(&self, job: JobId) -> impl Iterator<Item = (&LockName, LockMode)> {
         let held = self.owners.get(&job).map(|owner| &owner.held);
         held.into_iter().flatten().map(|(name, mode)| (name, *mode))
@@ -92,8 +90,8 @@ impl LockTable {
         self.pending(job).is_some()
     }
 
-    /// Who is in the way of a job now: all that hold what it wants, and for each lock the nearest
-    /// job ahead of it in the queue. Empty exactly if it does not wait.
+    /// Returns the jobs that block `job`: all holders of conflicting locks and, for each lock, the
+    /// nearest job ahead in the queue. The set is empty if and only if the job is not waiting.
     #[must_use]
     pub fn blockers(&self, job: JobId) -> BTreeSet<JobId> {
         let Some(pending) = self.pending(job) else { return BTreeSet::new() };
@@ -105,20 +103,20 @@ impl LockTable {
         blockers
     }
 
-    /// Whether nobody holds or wants anything.
+    /// Whether no job holds or waits for a lock.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.owners.is_empty()
     }
 
-    /// How many locks are held, each counted once for every job that holds it.
+    /// Returns the number of held locks. A shared lock counts once per holder.
     #[must_use]
     pub fn n_held(&self) -> usize {
         self.cells.n_held()
     }
 
-    /// All locks held or wanted, in the order in which they are acquired (L23, L74). Waiting jobs
-    /// stand in the order of the queue, neighbours of one mode together.
+    /// Lists all locks that are held or waited for, in acquisition order. Waiters are in queue
+    /// order, and consecutive waiters with the same mode are grouped.
     #[must_use]
     pub fn rows(&self) -> Vec<LockRow> {
         self.cells
@@ -185,7 +183,7 @@ impl LockTable {
         }
         let changes = names.into_iter().map(|name| (name, LockChange::Hold(mode))).collect();
         let mut asks = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
-        // Whoever waits has been promised the lock; one who does not wait may not jump that queue.
+        // An opportunistic request must not overtake waiters, whatever its priority.
         asks.retain(|ask| {
             ask.wanted().is_some_and(|mode| {
                 self.cells.related(&ask.name).all(|cell| {
@@ -240,7 +238,7 @@ impl LockTable {
         }
     }
 
-    /// Refuses an old attempt; clears away what an older one has.
+    /// Refuses a stale attempt. For a newer attempt, drops the locks and request of the old one.
     fn admit(
         &mut self,
         job: JobId,
@@ -254,7 +252,7 @@ impl LockTable {
         Ok(())
     }
 
-    /// Takes everything from a job, held and asked for.
+    /// Releases all locks of a job and withdraws its pending request.
     fn evict(&mut self, job: JobId, reason: LockRefusal, ripple: &mut Ripple) {
         self.withdraw(job, reason, ripple);
         if let Some(owner) = self.owners.remove(&job) {
@@ -265,7 +263,7 @@ impl LockTable {
         }
     }
 
-    /// Does what a request asks for; nobody is in its way.
+    /// Applies a request that no other job blocks.
     pub(super) fn grant(
         &mut self,
         job: JobId,
@@ -301,7 +299,7 @@ impl LockTable {
         ripple.effects.push(LockEffect::Granted { job, attempt, held: granted });
         let owner = self.owner(job, attempt);
         owner.held = held;
-        // Those woken come back to watch this job again if it is still in their way.
+        // A woken job watches this job again if it is still blocked by it.
         for name in given_up {
             ripple.woken.extend(hindered_at(&owner.watchers, &name));
         }
@@ -335,7 +333,7 @@ fn refuse(outcome: Result<(), LockRefusal>, job: JobId, attempt: JobAttempt, rip
     }
 }
 
-/// Those who are hindered at a lock, or at its set or a member of it.
+/// Returns the watchers that are blocked on `name`, on its set or, for a set, on its members.
 fn hindered_at(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
     let of_one =
         |name: LockName| watchers.range((name.clone(), JobId(0))..=(name, JobId(u64::MAX)));
@@ -349,7 +347,7 @@ fn hindered_at(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
     watchers.into_iter().map(|(_, job)| *job).collect()
 }
 
-/// What has to be obtained from others.
+/// Returns the locks of a request that can conflict with other jobs.
 pub(super) fn wants(asks: &[Ask]) -> impl Iterator<Item = (&LockName, LockMode)> {
     asks.iter().filter_map(|ask| ask.wanted().map(|mode| (&ask.name, mode)))
 }

@@ -1,4 +1,4 @@
-//! Columns of the cluster (X61). It is one row; no command lists it, programs do.
+//! Query fields of the cluster. The table has one row and is only used by programs.
 
 use gantry_model::messages::ClusterInfo;
 use gantry_model::query::{Cell, FieldKind, TablePlace};

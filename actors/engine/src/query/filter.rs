@@ -1,10 +1,9 @@
-//! What a filter means (rows C211, C212): which rows of a table it wants.
+//! Evaluation of query filters against table rows.
 //!
-//! As Ganeti's query daemon has it, because scripts rely on it: a value that is not there (the
-//! node is offline, the guest does not run) satisfies every condition on it, and so fails under
-//! `not` and `!=`; comparing what cannot be compared is refused and never just false. What a field
-//! can be is known before any row is looked at, so most of that is refused even where there are no
-//! rows.
+//! The semantics are those of Ganeti's query daemon, because scripts rely on them. A missing value
+//! (the node is offline, the guest is not running) satisfies every condition, and therefore fails
+//! under `not` and `!=`. A comparison between incompatible types is an error, not just false. Field
+//! types are known in advance, so most such errors are reported even if there are no rows.
 
 use std::cmp::Ordering;
 
@@ -15,25 +14,23 @@ use serde_json::Value;
 /// How the values of a field are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareAs {
-    /// As they are.
+    /// By value.
     Plain,
-    /// Names: what is complete up to a dot is equal (C208).
+    /// As host names: a name equals any of its prefixes that end before a dot.
     Name,
-    /// Seconds and microseconds: the seconds count.
+    /// As `[seconds, microseconds]` pairs, of which only the seconds are compared.
     Moment,
 }
 
-/// A field as a filter finds it; `C` is how its values are found.
+/// A field that a filter refers to. `C` identifies the column that supplies its values.
 #[derive(Clone, Copy, Debug)]
 pub struct FilterField<C> {
-    /// Where its values come from.
     pub column: C,
     pub kind: FieldKind,
-    /// How they are compared.
     pub compare: CompareAs,
 }
 
-/// A filter whose fields are found and can be compared as it says.
+/// A filter whose fields are resolved and type-checked.
 #[derive(Debug)]
 pub struct FilterCheck<'f, C>(Part<'f, C>);
 
@@ -61,10 +58,11 @@ enum Test<'f> {
 }
 
 impl<'f, C> FilterCheck<'f, C> {
-    /// Looks up the fields of a filter.
+    /// Resolves the fields of `filter` with `find` and checks their types.
     ///
     /// # Errors
-    /// When one does not exist, or cannot be compared so; when the filter is beyond its limits.
+    /// `WrongInput` if a field does not exist, if its type does not support the operator, or if the
+    /// filter exceeds its size limits.
     pub fn new(
         filter: &'f Filter,
         find: &impl Fn(&str) -> Option<FilterField<C>>,
@@ -73,10 +71,10 @@ impl<'f, C> FilterCheck<'f, C> {
         part(filter, find).map(Self)
     }
 
-    /// Whether it wants the row of which these are the values.
+    /// Whether the filter matches a row. `value` returns the row's cell for a column.
     ///
     /// # Errors
-    /// When a value cannot be compared as it says.
+    /// `WrongInput` if a value has the wrong type for its condition.
     pub fn wants(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
         self.0.wants(value)
     }
@@ -139,7 +137,7 @@ impl<C> Condition<'_, C> {
     fn holds(&self, value: &impl Fn(&C) -> Cell) -> Result<bool, Fault> {
         let value = match value(&self.field.column) {
             Cell::Value(value) => value,
-            // Nothing to compare: wanted, unless the condition is the opposite of one.
+            // A missing value satisfies every condition except `!=`.
             Cell::Unknown | Cell::NoData | Cell::Unavailable | Cell::Offline => {
                 return Ok(!matches!(self.test, Test::Compare(Comparison::NotEqual, _)));
             }
@@ -160,7 +158,7 @@ impl<C> Condition<'_, C> {
         }
     }
 
-    /// How a value stands to what it is compared with; `None` when they cannot be compared.
+    /// Compares a value with the filter's operand. Returns `None` if their types do not match.
     fn order(&self, value: &Value, with: &FilterValue) -> Option<Ordering> {
         match with {
             FilterValue::Text(with) => {
@@ -178,7 +176,7 @@ impl<C> Condition<'_, C> {
                     CompareAs::Moment => value.as_array()?.first()?,
                     CompareAs::Plain | CompareAs::Name => value,
                 };
-                // Kept in microseconds, asked for in seconds.
+                // Timestamps are stored in microseconds, but filters give them in seconds.
                 let scale = if self.field.kind == FieldKind::Timestamp { 1_000_000 } else { 1 };
                 let with = i128::from(*with) * scale;
                 if let Some(number) = number.as_i64() {
@@ -186,15 +184,15 @@ impl<C> Condition<'_, C> {
                 }
                 match number.as_u64() {
                     Some(number) => Some(i128::from(number).cmp(&with)),
-                    // Halves and the like, which are far from where an f64 is coarse.
+                    // Fractional values are small, so the precision of an f64 is enough.
                     None => number.as_f64()?.partial_cmp(&(with as f64)),
                 }
             }
         }
     }
 
-    /// A name and its beginning are one name where it is asked whether they are equal; otherwise
-    /// they are two texts, as in Ganeti.
+    /// Compares a host name with one of its prefixes. As in Ganeti, they are equal for `==` and
+    /// `!=`, and are compared as plain strings for other operators.
     fn name_order(&self, name: &str, beginning: &str) -> Ordering {
         match self.test {
             Test::Compare(Comparison::Equal | Comparison::NotEqual, _) => Ordering::Equal,
@@ -211,7 +209,7 @@ fn is_same(item: &Value, wanted: &FilterValue) -> bool {
 }
 
 impl Test<'_> {
-    /// Refuses what no value of this kind can be asked.
+    /// Checks that a field of this kind supports the operator.
     fn suits(self, name: &str, kind: FieldKind) -> Result<(), Fault> {
         let suits = match (self, kind) {
             (_, FieldKind::Other)

@@ -1,4 +1,4 @@
-//! Columns of node groups (X53).
+//! Query fields of node groups.
 
 use std::sync::Arc;
 

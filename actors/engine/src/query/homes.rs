@@ -1,5 +1,5 @@
-//! Which instances each node has. Looked up once for all nodes of a table: to look through all
-//! instances for each node takes seconds in a large cluster.
+//! An index of instances by node. It is built once per query, because scanning all instances for
+//! each node takes seconds in a large cluster.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ use gantry_model::ids::NodeUuid;
 
 use crate::state::ClusterState;
 
-/// Empty until somebody asks.
+/// The instances of each node. The index is built on first use.
 #[derive(Debug, Default)]
 pub struct Homes(OnceCell<BTreeMap<NodeUuid, AtHome>>);
 
-/// The instances of one node, in no order.
+/// The instances of one node, in no particular order.
 #[derive(Debug, Default)]
 pub(super) struct AtHome {
     pub(super) primary: Vec<Arc<Instance>>,
@@ -22,7 +22,7 @@ pub(super) struct AtHome {
 }
 
 impl Homes {
-    /// What a node has; `None` if that is nothing.
+    /// Returns the instances of a node, or `None` if it has none.
     pub(super) fn of(&self, state: &ClusterState, node: NodeUuid) -> Option<&AtHome> {
         self.0.get_or_init(|| look(state)).get(&node)
     }

@@ -1,4 +1,4 @@
-//! Columns of jobs (X55).
+//! Query fields of jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use super::page::{Row, Rows, last_of};
 use super::table::{Column, Columns, Live, Names, column, flag, list, number, text};
 use crate::state::{ClusterState, unknown};
 
-/// All jobs, or these, each once, as in Ganeti. One that is unknown has a row as well, in which
-/// there is only its number: scripts ask for many jobs at once, and one that is long gone must not
-/// hide the others.
+/// Returns all jobs, or the named jobs without duplicates, as in Ganeti. An unknown job gets a row
+/// that contains only its ID, because scripts ask for many jobs at once and a job that is long gone
+/// must not hide the others.
 pub(super) fn rows<'a>(
     state: &'a ClusterState,
     archived: &'a [JobRecord],
@@ -27,7 +27,7 @@ pub(super) fn rows<'a>(
         let mut all: Vec<&JobRecord> = archived.iter().collect();
         all.extend(state.jobs.values().map(Arc::as_ref));
         all.sort_by_key(|job| job.id);
-        // One that was archived while it was asked for.
+        // A job that was archived during the query appears in both lists.
         all.dedup_by_key(|job| job.id);
         let last = last_of(from).and_then(|last| last.parse().ok());
         return Rows::sorted(all.into_iter(), last, |job| job.id, |job| job.id.to_string());
@@ -49,7 +49,7 @@ pub(super) fn rows<'a>(
     })
 }
 
-/// The state of a job: what is durable, or what only the leader knows.
+/// Returns the job's status: the logged one if it is final, otherwise preferably the leader's.
 fn status(live: Live<'_>, job: &JobRecord) -> JobStatus {
     let durable = job.status();
     if durable.is_final() {
@@ -58,7 +58,7 @@ fn status(live: Live<'_>, job: &JobRecord) -> JobStatus {
     live.jobs.get(&job.id).copied().unwrap_or(durable)
 }
 
-/// Seconds and microseconds, as Ganeti tells moments of jobs.
+/// Formats a timestamp as `[seconds, microseconds]`, as Ganeti does for jobs.
 fn moment(at: Timestamp) -> Value {
     json!([at.seconds(), at.micros_of_second()])
 }
@@ -67,13 +67,13 @@ fn time(at: Option<Timestamp>) -> Cell {
     at.map_or(Cell::Unavailable, |at| Cell::Value(moment(at)))
 }
 
-/// One value for each opcode.
+/// Lists a value for each opcode.
 fn of_ops(job: &JobRecord, value: impl Fn(&OpRecord) -> Value) -> Cell {
     list(job.ops.iter().map(value))
 }
 
 fn log_line(line: &LogLine) -> Value {
-    // What is for programs comes as the arguments of a call.
+    // As in Ganeti, machine-readable entries are argument lists.
     let content = match line.kind {
         LogKind::Message | LogKind::Info | LogKind::Warning => json!(line.text),
         LogKind::DelayTest => json!([line.text]),

@@ -1,4 +1,4 @@
-//! Columns of job filters (X58).
+//! Query fields of job filters.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::page::{Row, Rows, last_of};
 use super::table::{Column, Columns, Names, column, list, number, text};
 use crate::state::{ClusterState, not_known};
 
-/// Sorts as the filters are tried.
+/// Returns a key that sorts filters in evaluation order.
 fn rank(filter: &JobFilter) -> String {
     format!("{:010} {:020} {}", filter.priority, filter.watermark.0, filter.uuid)
 }

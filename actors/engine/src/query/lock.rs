@@ -1,4 +1,4 @@
-//! Columns of locks (row L23).
+//! Query fields of locks.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(super) fn rows<'a>(
 
 pub(super) const COLUMNS: Columns<LockRow> = Columns { tables: &[TABLE], aliases: &[] };
 
-/// As Ganeti tells them: jobs by number; a lock that nobody holds has no mode, no owners.
+/// As in Ganeti, jobs are shown by ID, and a lock that no job holds has no mode and no owners.
 const TABLE: &[Column<LockRow>] = &[
     column!("name", "Name", Other, "Lock name", |state, _, row| text(
         state.name_of_lock(&row.name)

@@ -1,8 +1,8 @@
-//! Tables from the state and the picture: what `gnt-* list` shows (rows C206–C208).
+//! Queries over the cluster state and the observed state, as shown by `gnt-* list`.
 //!
-//! [`Picture`] is what the nodes have reported; [`table`] fills the columns asked for. Adding a
-//! column is one line in the table of its resource. Deliberately absent: widths, units and headers
-//! on a terminal, which are the command's.
+//! [`Picture`] holds what the nodes have reported, and [`table`] computes the requested columns. To
+//! add a column, add one entry to the table of its resource. Column widths, units and headers on a
+//! terminal are left to the CLI.
 
 mod cluster;
 mod filter;

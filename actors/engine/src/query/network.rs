@@ -1,4 +1,4 @@
-//! Columns of networks (X54). Beyond Ganeti's there is `pools`.
+//! Query fields of networks: Ganeti's fields plus `pools`.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use super::page::{Row, Rows, last_of};
 use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
 use crate::state::{ClusterState, not_found};
 
-/// Most addresses that are shown one by one: a /16, Ganeti's largest network. A larger subnet has
-/// no map, and a longer list of reservations is written as ranges.
+/// The most addresses that are listed individually: a /16, Ganeti's largest network. A larger
+/// subnet has no map, and a longer list of reservations is shown as ranges.
 const SHOWN_MAX: u64 = 65_536;
 
-/// What the map of a network costs, in values of other columns.
+/// The cost of computing a network's map, relative to one value of an ordinary column.
 pub(super) const VALUES_OF_MAP: usize = 2_000;
 
 pub(super) fn rows<'a>(
@@ -54,7 +54,7 @@ fn n_reserved(state: &ClusterState, network: &Network) -> u64 {
     taken.size().saturating_add(state.used_addresses(network.uuid).count() as u64)
 }
 
-/// `.` for each address that the pools can hand out, `X` for all others (P77).
+/// Returns the address map: `.` for each address that the pools can hand out, `X` for all others.
 fn map(state: &ClusterState, network: &Network) -> Cell {
     let range = network.main_subnet().map(|subnet| subnet.range());
     let Some(range) = range.filter(|range| range.size() <= SHOWN_MAX) else {

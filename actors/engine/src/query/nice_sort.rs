@@ -1,6 +1,6 @@
-//! The order of names in lists: numbers inside names count as numbers (`web2` before `web10`).
+//! Natural sort order for names, in which `web2` comes before `web10`.
 
-/// A key that sorts as people expect.
+/// Returns a sort key that compares runs of digits as numbers.
 #[must_use]
 pub fn nice_key(name: &str) -> Vec<(String, u64)> {
     let mut parts = Vec::new();
@@ -22,7 +22,7 @@ pub fn nice_key(name: &str) -> Vec<(String, u64)> {
     parts
 }
 
-/// The same, so that no two names have the same: `web1` and `web01` do not count as one.
+/// Like [`nice_key`], but unique per name, so that `web1` and `web01` are not equal.
 pub(super) fn nice_rank(name: &str) -> (Vec<(String, u64)>, &str) {
     (nice_key(name), name)
 }

@@ -1,6 +1,6 @@
-//! Columns of nodes (X52).
+//! Query fields of nodes.
 //!
-//! Beyond Ganeti's there is `address`, which has the port that Ganeti's addresses lack.
+//! In addition to Ganeti's fields there is `address`, which includes the daemon's port.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn info(live: Live<'_>, node: &Node, value: fn(&NodeInfo) -> Cell) -> Cell {
     of_picture(live, node, |picture| value(&picture.info))
 }
 
-/// The pool for disks of the cluster's default template.
+/// Returns a spindle count of the pool for the cluster's default disk template.
 fn spindles(
     state: &ClusterState,
     live: Live<'_>,
@@ -80,7 +80,7 @@ fn disk_pool(
     })
 }
 
-/// The instances of a node.
+/// Returns the node's primary or secondary instances, as chosen by `select`.
 fn at_home<'a>(
     state: &ClusterState,
     live: Live<'a>,
@@ -110,12 +110,12 @@ fn role(state: &ClusterState, node: &Node) -> ListedRole {
     }
 }
 
-/// A number of which 0 means that the node does not say it.
+/// Returns the cell for a reported number, where 0 means that the node does not report it.
 fn said(value: u32) -> Cell {
     if value == 0 { Cell::NoData } else { number(value) }
 }
 
-/// Its own parameters and those that it inherits.
+/// Returns the node's effective parameters, including inherited ones.
 fn parameters(state: &ClusterState, node: &Node) -> Value {
     let defaults = state.defaults_in(node.group);
     defaults.map_or(Value::Null, |defaults| defaults.node_parameters(&node.ndparams).to_json())
@@ -132,7 +132,7 @@ fn state_of(states: &BTreeMap<String, BTreeMap<String, u64>>) -> Cell {
 pub(super) const COLUMNS: Columns<Node> =
     Columns { tables: &[CONFIGURED, LIVE, ALL_PARAMETERS, PARAMETERS, COMMON], aliases: &[] };
 
-/// What is configured.
+/// Fields from the configuration.
 const CONFIGURED: &[Column<Node>] = &[
     column!(Name: "name", "Node", Text, "Node name", |_, _, n| text(n.name.as_str())),
     column!("role", "Role", Text, ROLE_DOC, |s, _, n| text(role(s, n).as_str())),
@@ -211,14 +211,14 @@ const CONFIGURED: &[Column<Node>] = &[
         "List of instances with this node as secondary",
         |s, l, n| names(at_home(s, l, n, |home| &home.secondary))
     ),
-    // Ganeti never shows them, not even where they are set.
+    // Ganeti never shows these two, even if they are set.
     column!("hv_state", "HypervisorState", Other, "Hypervisor state", |_, _, n| {
         state_of(&n.hv_state)
     }),
     column!("disk_state", "DiskState", Other, "Disk state", |_, _, n| state_of(&n.disk_state)),
 ];
 
-/// What the node says.
+/// Fields that the node reports.
 const LIVE: &[Column<Node>] = &[
     column!(
         "dtotal",
@@ -266,7 +266,7 @@ const LIVE: &[Column<Node>] = &[
         "CNOs",
         Number,
         "Number of logical processors used by the node OS (dom0 for Xen)",
-        // The guests are processes beside it: it may use all of them.
+        // Guests are ordinary processes, so the node OS may use all processors.
         |_, l, n| info(l, n, |info| number(info.cpus))
     ),
     column!(
@@ -311,7 +311,7 @@ const LIVE: &[Column<Node>] = &[
     ),
 ];
 
-/// `ndp!(|state, object, name| cell)`: a column for each node parameter.
+/// `ndp!(|state, object, name| cell)` defines a column for each node parameter.
 macro_rules! ndp {
     (|$s:ident, $object:ident, $name:ident| $cell:expr) => {
         $crate::query::node::ndp!(|$s, $object, $name| $cell;
@@ -349,7 +349,7 @@ const ALL_PARAMETERS: &[Column<Node>] = &[
 
 const PARAMETERS: &[Column<Node>] = ndp!(|s, n, name| parameter(s, n, name));
 
-/// What all objects have.
+/// Fields that all configuration objects have.
 const COMMON: &[Column<Node>] = &[
     column!("tags", "Tags", Other, "Tags", |_, _, n| list(n.tags.iter().cloned())),
     column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, n| number(n.ctime.0)),

@@ -1,49 +1,50 @@
-//! How much one answer holds, and where the next one goes on.
+//! Pagination of query results.
 //!
-//! A table of any size is answered in parts. So the memory and the time that one question takes do
-//! not depend on what is asked, and others have their turn between the parts.
+//! A table of any size is returned in pages. This bounds the memory and time that one request takes
+//! and lets other requests run between the pages.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::query::{Cell, TablePlace};
 use serde_json::Value;
 
-/// Encoded bytes after which an answer ends. Lower makes more round trips of a long list; with more
-/// it would not fit a frame together with its last row.
+/// The encoded size after which a page ends. A lower limit needs more round trips for a long list.
+/// With a higher limit, the page and its last row would not fit into one frame.
 const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The same of one row alone.
+/// The maximum encoded size of one row.
 const ROW_BYTES_MAX: usize = 6 * 1024 * 1024;
 
 const _: () = assert!(PAGE_BYTES_MAX + ROW_BYTES_MAX < gantry_wire::FRAME_BYTES_MAX);
 
-/// Values after which an answer ends, those in lists and structures counted. A list of 20,000
-/// instances with ten columns is one answer. Half a million take the master a quarter of a second
-/// and some 40 MiB.
+/// The number of values after which a page ends, including values nested in lists and objects. A
+/// list of 20,000 instances with ten columns fits into one page. Half a million values take the
+/// master a quarter of a second and about 40 MiB.
 const PAGE_VALUES_MAX: usize = 500_000;
 
-/// The same of one row alone.
+/// The maximum number of values in one row.
 const ROW_VALUES_MAX: usize = 100_000;
 
-// A cell is a structure with a key and a value.
+// A cell takes three elements on the wire: a map, its key and its value.
 const _: () = assert!(3 * (PAGE_VALUES_MAX + ROW_VALUES_MAX) < gantry_wire::ELEMENTS_MAX);
 
-/// Empty lists and structures after which an answer ends, and that one row may have.
+/// The number of empty lists and objects after which a page ends.
 const PAGE_EMPTY_MAX: usize = 60_000;
+/// The maximum number of empty lists and objects in one row.
 const ROW_EMPTY_MAX: usize = 30_000;
 
 const _: () = assert!(PAGE_EMPTY_MAX + ROW_EMPTY_MAX < gantry_wire::EMPTY_CONTAINERS_MAX);
 
-/// Most rows of one answer that are asked for by name. A name may be the beginning of many, which
-/// takes up to a tenth of a millisecond to find out; lower makes more round trips of long lists.
+/// The maximum number of rows per page when rows are requested by name. A name may be a prefix of
+/// many names, so a lookup takes up to 0.1 ms. A lower limit needs more round trips for long lists.
 pub const NAMED_ROWS_MAX: usize = 2_000;
 
-/// What a text, a number or a key takes in the encoding beside its own bytes, at most.
+/// The maximum encoding overhead of a string, a number or a key.
 const MARK_BYTES: usize = 5;
 
-/// What a cell has around its value.
+/// The encoding overhead of a cell.
 const CELL_BYTES: usize = 8;
 
-/// The size of something in an answer.
+/// The size of a row or page, in each of the dimensions that are limited.
 #[derive(Clone, Copy, Debug, Default)]
 struct Size {
     bytes: usize,
@@ -87,23 +88,23 @@ impl Size {
     }
 }
 
-/// What has gone into one answer.
+/// Tracks the size of the page that is being built.
 #[derive(Debug, Default)]
 pub(super) struct Page {
     size: Size,
-    /// Values that only a filter has looked at.
+    /// The number of values that were computed only to evaluate the filter.
     n_looked_at: usize,
 }
 
 impl Page {
-    /// Whether the answer ends here.
+    /// Whether the page has reached one of its limits.
     pub(super) fn is_full(&self) -> bool {
         let values = self.size.values + self.n_looked_at;
         let max = Size { bytes: PAGE_BYTES_MAX, values: PAGE_VALUES_MAX, empty: PAGE_EMPTY_MAX };
         Size { values, ..self.size }.exceeds(max)
     }
 
-    /// Counts a value that a filter looks at.
+    /// Counts a cell that was computed for the filter, and returns it.
     pub(super) fn looked_at(&mut self, cell: Cell) -> Cell {
         let mut size = Size::default();
         size.add_cell(&cell);
@@ -111,10 +112,10 @@ impl Page {
         cell
     }
 
-    /// Takes a row.
+    /// Collects the cells of a row and adds their size to the page.
     ///
     /// # Errors
-    /// When no answer can hold it.
+    /// `WrongInput` if the row alone exceeds the size limits.
     pub(super) fn row(&mut self, cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Fault> {
         let max = Size { bytes: ROW_BYTES_MAX, values: ROW_VALUES_MAX, empty: ROW_EMPTY_MAX };
         let mut size = Size::default();
@@ -134,34 +135,34 @@ impl Page {
     }
 }
 
-/// What a row is about.
+/// The result of looking up one row.
 pub(super) enum Row<'a, T> {
-    /// An object.
+    /// The object exists.
     There(&'a T),
-    /// None, but it was asked for by this.
+    /// The object does not exist. `key` is the value by which it was requested.
     Missing { key: Cell },
-    /// One that is in the list already.
+    /// The object is already in the result.
     Again,
 }
 
-/// The rows that are asked for, from where the answer begins.
+/// The requested rows, starting at the current page.
 pub(super) struct Rows<'a, T> {
-    /// They are looked for one after the other, as long as there is room.
+    /// Rows are looked up lazily, until the page is full.
     pub(super) found: Box<dyn Iterator<Item = Result<Row<'a, T>, Fault>> + 'a>,
     order: Order<T>,
 }
 
-/// How it is said where the next answer begins.
+/// How the start of the next page is identified.
 enum Order<T> {
-    /// By number; so many were in earlier answers.
+    /// By index. `n_earlier` rows were on earlier pages.
     Numbered { n_earlier: usize, is_by_name: bool },
-    /// After the last row, whatever comes and goes meanwhile.
+    /// By the key of the last row, which stays correct if objects are added or removed meanwhile.
     Sorted { key: fn(&T) -> String },
 }
 
 impl<'a, T> Rows<'a, T> {
-    /// Those with these names, as often as they are named, as in Ganeti. `find` gets the number of
-    /// each, too.
+    /// Looks up one row per name, including repeated names, as in Ganeti. `find` receives the index
+    /// and the name.
     pub(super) fn named(
         names: &'a [String],
         from: Option<&TablePlace>,
@@ -172,14 +173,15 @@ impl<'a, T> Rows<'a, T> {
         Self { found, order: Order::Numbered { n_earlier, is_by_name: true } }
     }
 
-    /// All of these.
+    /// Returns one row per object, in the given order.
     pub(super) fn listed(all: &'a [T], from: Option<&TablePlace>) -> Self {
         let n_earlier = number(from);
         let found = Box::new(all.iter().skip(n_earlier).map(|object| Ok(Row::There(object))));
         Self { found, order: Order::Numbered { n_earlier, is_by_name: false } }
     }
 
-    /// Those of these that rank after `last`; no two have the same rank. `key` names one.
+    /// Returns the objects that rank after `last`, sorted. Ranks must be unique. `key` identifies
+    /// an object in the position of the next page.
     pub(super) fn sorted<K: Ord + 'a>(
         all: impl Iterator<Item = &'a T>,
         last: Option<K>,
@@ -194,12 +196,13 @@ impl<'a, T> Rows<'a, T> {
         Self { found, order: Order::Sorted { key } }
     }
 
-    /// Whether so many are enough for one answer.
+    /// Whether `n_seen` rows reach the limit for lookups by name.
     pub(super) fn are_enough(&self, n_seen: usize) -> bool {
         matches!(self.order, Order::Numbered { is_by_name: true, .. }) && n_seen >= NAMED_ROWS_MAX
     }
 
-    /// Where the next answer begins when this one has `n_seen`, of which `last` is the last.
+    /// Returns the start of the next page, given that this page has `n_seen` rows and ends with
+    /// `last`.
     pub(super) fn place(&self, n_seen: usize, last: Option<&T>) -> Option<TablePlace> {
         match &self.order {
             Order::Numbered { n_earlier, .. } => {
@@ -210,7 +213,7 @@ impl<'a, T> Rows<'a, T> {
     }
 }
 
-/// The last row of earlier answers, where rows are sorted.
+/// Returns the key of the previous page's last row, for sorted rows.
 pub(super) fn last_of(from: Option<&TablePlace>) -> Option<&str> {
     match from {
         Some(TablePlace::After(last)) => Some(last),

@@ -1,8 +1,8 @@
-//! The picture: what nodes have reported of themselves and their guests.
+//! The observed state: what the nodes have reported about themselves and their guests.
 //!
-//! Events of one run of a node's daemon are numbered; the picture takes them in order, asks for the
-//! missing ones, and asks for everything when it knows nothing of that run. It answers queries and
-//! decides nothing.
+//! A node daemon numbers its events, starting anew at each boot. The observed state applies them in
+//! order, asks for missing events, and asks for a full report if it does not know that boot. It
+//! only serves queries and makes no decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,38 +13,38 @@ use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGu
 use gantry_model::rpc::size_limits::GUESTS_MAX;
 use gantry_wire::BootId;
 
-/// What is known of one node.
+/// The observed state of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePicture {
-    /// The run that it comes from.
+    /// The run of the node daemon that sent this data.
     pub boot: BootId,
-    /// Number of the next event.
+    /// The sequence number of the next expected event.
     pub next: u64,
-    /// Whether the node is connected now; if not, everything here is old.
+    /// Whether the node is connected. If it is not, the other fields are stale.
     pub connected: bool,
     pub info: NodeInfo,
     pub guests: BTreeMap<InstanceUuid, GuestReport>,
-    /// Guests of which it cannot say how they are; what `guests` has of one of these is old.
+    /// The guests whose state the node cannot read. Their entries in `guests` are stale.
     pub unreadable: BTreeMap<InstanceUuid, UnreadableGuest>,
 }
 
-/// What is known of all nodes. A clone shares what is known of each until that changes.
+/// The observed state of all nodes. Clones share each node's data until it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Picture {
     nodes: BTreeMap<NodeUuid, Arc<NodePicture>>,
-    /// What was done on nodes past the master; of nodes where anything was.
+    /// The local overrides of each node that has any.
     local_acts: BTreeMap<NodeUuid, Vec<LocalAct>>,
-    /// Where each guest was seen, so that one on a wrong node is found without a search.
+    /// The nodes that report each guest, so that a guest on a wrong node is found without a scan.
     places: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
     /// Whether nodes may still send their first report to a new master.
     is_new: bool,
-    /// Whether it goes with an earlier configuration.
+    /// Whether this accompanies a historical configuration.
     is_past: bool,
 }
 
 impl Picture {
-    /// For an earlier configuration: nothing is known of nodes and guests, not even that they were
-    /// down.
+    /// Returns an observed state for a historical configuration. Nothing is known about nodes and
+    /// guests, not even whether they were down.
     #[must_use]
     pub fn past() -> Self {
         Self { is_past: true, ..Self::default() }
@@ -54,7 +54,7 @@ impl Picture {
         self.is_past
     }
 
-    /// Sets whether nodes may still send their first report. Afterwards the silent ones are down.
+    /// Sets whether nodes may still send their first report. After that, silent nodes are down.
     pub fn expect_reports(&mut self, is_new: bool) {
         self.is_new = is_new;
     }
@@ -65,19 +65,20 @@ impl Picture {
         self.is_new && !self.nodes.contains_key(&node)
     }
 
-    /// What is known of one node.
+    /// Returns the observed state of one node.
     #[must_use]
     pub fn node(&self, node: NodeUuid) -> Option<&NodePicture> {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
-    /// The nodes on which a guest was seen.
+    /// Returns the nodes that report a guest of the instance.
     #[must_use]
     pub fn places(&self, instance: InstanceUuid) -> &[NodeUuid] {
         self.places.get(&instance).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Takes what was done on a node past the master, all that it has kept; gives what is new.
+    /// Replaces the local overrides of a node with the full list that the node has sent, and
+    /// returns the new entries.
     pub fn acted(&mut self, node: NodeUuid, acts: Vec<LocalAct>) -> Vec<LocalAct> {
         let n_older = acts.len().saturating_sub(LOCAL_ACTS_MAX as usize);
         let acts: Vec<LocalAct> = acts.into_iter().skip(n_older).map(LocalAct::shortened).collect();
@@ -91,20 +92,20 @@ impl Picture {
         new
     }
 
-    /// What was done on a node past the master, oldest first.
+    /// Returns the local overrides of a node, oldest first.
     #[must_use]
     pub fn local_acts(&self, node: NodeUuid) -> &[LocalAct] {
         self.local_acts.get(&node).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The last that was done to the guest of an instance past the master, of all nodes.
+    /// Returns the latest local override of an instance on any node.
     #[must_use]
     pub fn last_local_act(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAct)> {
         let acts = self.local_acts.iter().flat_map(|(node, acts)| acts.iter().map(|a| (*node, a)));
         acts.filter(|(_, act)| act.instance == instance).max_by_key(|(_, act)| act.at)
     }
 
-    /// Takes a report; answers what is wanted next.
+    /// Applies a report and returns what the node should send next.
     pub fn report(&mut self, report: Report) -> ReportAck {
         let Report { node, boot, first, events } = report;
         for (number, event) in (first..).zip(events) {
@@ -143,14 +144,14 @@ impl Picture {
         }
     }
 
-    /// A node is not connected any more: what is known of it is old.
+    /// Marks a node as disconnected, which makes its data stale.
     pub fn disconnected(&mut self, node: NodeUuid) {
         if let Some(known) = self.nodes.get_mut(&node) {
             Arc::make_mut(known).connected = false;
         }
     }
 
-    /// A node has left the cluster.
+    /// Removes a node that has left the cluster.
     pub fn forget(&mut self, node: NodeUuid) {
         self.local_acts.remove(&node);
         self.forget_guests(node);

@@ -1,8 +1,7 @@
-//! Which guests may have changed: collected from reports, for one entry per window.
+//! Batching of guest status changes from node reports into one log entry per time window.
 //!
-//! Of a guest that changes often only what it is at the end of a window counts, so that a flapping
-//! one costs one entry per window however often it flaps. Driven by the cluster actor; decides
-//! nothing about guests.
+//! Only a guest's state at the end of a window counts, so a flapping guest costs at most one entry
+//! per window. The cluster actor drives this module, which makes no decisions about guests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,17 +17,17 @@ use gantry_model::units::Timestamp;
 use super::picture::Picture;
 use crate::state::{ClusterState, TRANSITIONS_MAX, is_busy};
 
-/// Guests to be looked at again.
+/// The guests whose status may have changed and must be checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sightings {
-    /// Each with what was told of the end of its guest.
+    /// The instances to check, each with how its guest ended if that was reported.
     instances: BTreeMap<InstanceUuid, Option<GuestEnd>>,
-    /// Nodes that have said everything: all that are at home there.
+    /// The nodes that sent a full report. All their primary instances must be checked.
     nodes: BTreeSet<NodeUuid>,
 }
 
 impl Sightings {
-    /// Notes whom a report is about.
+    /// Marks the guests that a report mentions.
     pub fn note(&mut self, state: &ClusterState, report: &Report) {
         for event in &report.events {
             match event {
@@ -39,7 +38,7 @@ impl Sightings {
                 ReportEvent::Gone { instance, signal } => {
                     let known = state.instances.get(instance);
                     if known.is_some_and(|known| known.primary != report.node) {
-                        // What a migration has left on another node is not the instance's guest.
+                        // The leftover of a migration on another node is not the instance's guest.
                         continue;
                     }
                     let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up)
@@ -52,13 +51,14 @@ impl Sightings {
         }
     }
 
-    /// Whether there is anybody to be looked at.
+    /// Whether there is nothing to check.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.instances.is_empty() && self.nodes.is_empty()
     }
 
-    /// Looks at all of them: what has changed, at most as much as fits an entry. The rest stays.
+    /// Checks the marked guests and returns as many changes as fit into one log entry. The
+    /// remaining guests stay marked.
     pub fn take(
         &mut self,
         state: &ClusterState,
@@ -75,7 +75,7 @@ impl Sightings {
         let mut changed = Vec::new();
         let mut migrating = BTreeMap::new();
         while let Some((id, end)) = self.instances.pop_first() {
-            // The new node reports the guest before the instance belongs to it, and only once.
+            // The target node reports the guest only once, before it becomes the primary.
             let instance = state.instances.get(&id);
             if instance.is_some_and(|it| it.open_migration.is_some() && is_busy(state, it)) {
                 migrating.insert(id, end);
@@ -92,7 +92,7 @@ impl Sightings {
         changed
     }
 
-    /// What was taken could not be written: it is looked at again.
+    /// Marks guests again after their changes could not be committed.
     pub fn put_back(&mut self, seen: &[GuestSeen]) {
         for seen in seen {
             let end = self.instances.entry(seen.instance).or_default();
@@ -101,7 +101,7 @@ impl Sightings {
     }
 }
 
-/// Whether a job stops the guest of an instance that stays up, as a reboot or a failover does.
+/// Whether a job is stopping the guest of an instance that stays up, as in a reboot or failover.
 fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let steps = jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps);
@@ -119,7 +119,8 @@ fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
     })
 }
 
-/// What its home says of a guest now; nothing while that is not connected or cannot say it.
+/// Returns the guest's current state on its primary node, or `None` if that node is disconnected or
+/// cannot read the state.
 fn look(
     state: &ClusterState,
     picture: &Picture,

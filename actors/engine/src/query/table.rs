@@ -1,4 +1,4 @@
-//! Filling a table.
+//! Query execution: column definitions, and computing a table from them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,41 +22,41 @@ use super::picture::Picture;
 use super::{cluster, group, instance, job, job_filter, lock, network, node};
 use crate::state::ClusterState;
 
-/// What is known besides the state.
+/// The data that queries need in addition to the replicated state.
 #[derive(Clone, Copy, Debug)]
 pub struct Live<'a> {
-    /// What nodes have reported.
+    /// What the nodes have reported.
     pub picture: &'a Picture,
-    /// States of jobs that differ from the log: those that wait.
+    /// The in-memory status of waiting jobs, which differs from their status in the log.
     pub jobs: &'a BTreeMap<JobId, JobStatus>,
-    /// Jobs from the history, newest first, if they are asked for.
+    /// Archived jobs, newest first, if the query needs them.
     pub archived: &'a [JobRecord],
-    /// The lock table, if locks are asked for.
+    /// The lock table, for lock queries.
     pub locks: &'a [LockRow],
-    /// The cluster, if it is asked for.
+    /// The cluster information, for cluster queries.
     pub cluster: Option<&'a ClusterInfo>,
-    /// Which instances each node has. Given empty, filled by who needs it.
+    /// Pass this in empty. The first column that needs it fills it.
     pub homes: &'a Homes,
 }
 
-/// Which rows: these names, ids or numbers; none is all.
+/// The names or IDs of the requested rows. An empty list selects all rows.
 pub type Names<'a> = &'a [String];
 
-/// What is asked.
+/// The parameters of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     pub resource: Resource,
-    /// Columns; none is all.
+    /// The requested columns. An empty list selects all columns.
     pub fields: &'a [String],
     pub names: Names<'a>,
-    /// Which of them. Where `names` has none and the filter asks for nothing but names, each of
-    /// them must exist (C208).
+    /// Restricts the rows. If `names` is empty and the filter only selects by name, each of those
+    /// names must exist, as in Ganeti.
     pub filter: Option<&'a Filter>,
-    /// Where the answer begins, if there was one before.
+    /// The start of the page, or `None` for the first page.
     pub from: Option<&'a TablePlace>,
 }
 
-/// A column and how to fill it from an object.
+/// A column definition and the function that computes its cell for an object.
 pub(super) struct Column<T> {
     pub(super) name: &'static str,
     pub(super) title: &'static str,
@@ -69,7 +69,7 @@ pub(super) struct Column<T> {
 /// All columns of a resource, in several tables by subject.
 pub(super) struct Columns<T: 'static> {
     pub(super) tables: &'static [&'static [Column<T>]],
-    /// Second names of columns.
+    /// Pairs of an alias and the column that it stands for.
     pub(super) aliases: &'static [(&'static str, &'static str)],
 }
 
@@ -78,7 +78,7 @@ impl<T> Columns<T> {
         self.tables.iter().flat_map(|table| table.iter())
     }
 
-    /// What is asked for by this name, and the column, if there is one.
+    /// Looks up a field by name or alias. Returns its definition and, if it exists, its column.
     fn find(&self, field: &str) -> (FieldDef, Option<&'static Column<T>>) {
         let alias = self.aliases.iter().find(|(alias, _)| *alias == field);
         let name = alias.map_or(field, |(_, name)| *name);
@@ -88,7 +88,7 @@ impl<T> Columns<T> {
         }
     }
 
-    /// Those asked for, or all with their second names, by name.
+    /// Returns the definitions of the named fields, or of all fields and aliases sorted by name.
     fn defs(&self, names: &[String]) -> Fields {
         if !names.is_empty() {
             let (fields, columns): (Vec<_>, Vec<_>) =
@@ -104,7 +104,7 @@ impl<T> Columns<T> {
     }
 }
 
-/// One line of a table of columns; `Name:` or `Moment:` before it is how filters compare it.
+/// Defines a column. An optional prefix such as `Name:` selects the [`CompareAs`] for filters.
 macro_rules! column {
     ($compare:ident: $name:expr, $title:expr, $kind:ident, $doc:expr, $fill:expr $(,)?) => {
         Column {
@@ -133,10 +133,11 @@ impl<T> Column<T> {
     }
 }
 
-/// The fields of a resource by these names; no names is all, sorted.
+/// Returns the definitions of the named fields of a resource, or of all its fields, sorted, if
+/// `names` is empty.
 ///
 /// # Errors
-/// When more are asked for than may be.
+/// `WrongInput` if there are more than `QUERY_FIELDS_MAX` names.
 pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
     check_number("fields", names.len(), QUERY_FIELDS_MAX)?;
     Ok(match resource {
@@ -151,10 +152,10 @@ pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
     })
 }
 
-/// A table of the configuration alone, with these fields and names. Live values are missing.
+/// Runs a query on the configuration alone. Live values are missing from the result.
 ///
 /// # Errors
-/// As [`table`].
+/// The same as for [`table`].
 pub fn configured(
     state: &ClusterState,
     cluster: Option<&ClusterInfo>,
@@ -168,7 +169,7 @@ pub fn configured(
     table(state, live, Asked { resource, fields, names, filter: None, from: None })
 }
 
-/// Refuses what no honest question has, before anything is looked for.
+/// Rejects an oversized request before any work is done.
 fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
     if n_asked <= n_max {
         return Ok(());
@@ -177,11 +178,11 @@ fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
-/// Fills a table, or as much of it as one answer holds.
+/// Runs a query and returns one page of the result.
 ///
 /// # Errors
-/// When a name is asked for that does not exist, or the filter cannot be applied; when more is
-/// asked for than may be.
+/// `UnknownEntity` or `ResourceNotUnique` if a requested name is unknown or ambiguous. `WrongInput`
+/// if the filter cannot be applied, or if the request or a single row exceeds its limits.
 pub fn table(state: &ClusterState, live: Live<'_>, asked: Asked<'_>) -> Result<Table, Fault> {
     check_number("names", asked.names.len(), QUERY_NAMES_MAX)?;
     check_number("fields", asked.fields.len(), QUERY_FIELDS_MAX)?;
@@ -223,7 +224,7 @@ pub fn table(state: &ClusterState, live: Live<'_>, asked: Asked<'_>) -> Result<T
     }
 }
 
-/// The column by which rows are named.
+/// Returns the name of the column that identifies a row.
 fn key(resource: Resource) -> &'static str {
     match resource {
         Resource::Instance
@@ -237,21 +238,21 @@ fn key(resource: Resource) -> &'static str {
     }
 }
 
-/// What it takes to find a row by name, in values: it may be the beginning of many names.
+/// The cost of looking up a row by name, in values. A name may be a prefix of many names.
 const VALUES_OF_NAME: usize = 20;
 
 impl Asked<'_> {
-    /// How many values have to be looked at for the answer, roughly: whether it takes long.
+    /// Estimates how many values the query has to compute, as a measure of its run time.
     #[must_use]
     pub fn n_values(&self, state: &ClusterState) -> usize {
         let n_instances = state.instances.len();
         let (n_objects, n_columns, beside) = match self.resource {
             Resource::Instance => (n_instances, instance::COLUMNS.iter().count(), 0),
-            // Which node has which is found out once.
+            // The index of instances by node is built once.
             Resource::Node => (state.nodes.len(), node::COLUMNS.iter().count(), n_instances),
             Resource::Group => (state.groups.len(), group::COLUMNS.iter().count(), n_instances),
             Resource::Network => {
-                // Each may have a map of thousands of addresses, and looks at all instances.
+                // Each network may have a map of thousands of addresses, and scans all instances.
                 let beside = state.networks.len() * (network::VALUES_OF_MAP + n_instances);
                 (state.networks.len(), network::COLUMNS.iter().count(), beside)
             }
@@ -266,13 +267,13 @@ impl Asked<'_> {
         n_rows * of_row + self.names.len() * VALUES_OF_NAME + beside
     }
 
-    /// The rows that the filter names, if it does nothing else and nothing else names any.
+    /// Returns the names that the filter selects, if it only selects by name and `names` is empty.
     #[must_use]
     pub fn rows_by_name(&self) -> Option<Vec<String>> {
         let resource = self.resource;
         let filter = self.filter.filter(|_| self.names.is_empty())?;
         let values = filter.asks_only_for(key(resource)).filter(|values| !values.is_empty())?;
-        // What is of another kind is no name; the filter is refused for it.
+        // A value of another type is not a name. The filter's type check rejects it later.
         let name = |value: &FilterValue| match (resource, value) {
             (Resource::Job, FilterValue::Number(id)) => Some(id.to_string()),
             (Resource::Job, _) => None,

@@ -1,11 +1,12 @@
-//! Looking for tags in everything that has some (row C23).
+//! Tag search across all taggable objects, as in `gnt-cluster search-tags`.
 
 use gantry_model::messages::FoundTag;
 use gantry_model::query::Pattern;
 
 use crate::state::ClusterState;
 
-/// Every tag in which the pattern is found, with Ganeti's path of its object, sorted by both.
+/// Returns every tag that matches the pattern with the Ganeti path of its object, sorted by path
+/// and tag.
 #[must_use]
 pub fn search_tags(state: &ClusterState, pattern: &Pattern) -> Vec<FoundTag> {
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Tests of tables and of the picture they are made from.
+//! Tests of queries and of the observed state.
 
 mod columns;
 mod filter_meaning;

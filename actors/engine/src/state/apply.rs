@@ -1,4 +1,4 @@
-//! Applying entries: dispatch, takeover, submission.
+//! Applies Raft log entries to the cluster state: dispatch, master takeover and job submission.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use super::{
 };
 
 impl ClusterState {
-    /// Applies the entry at `revision`. The same entries in the same order give the same state and
-    /// the same answers everywhere.
+    /// Applies the entry at `revision`. The same entries in the same order produce the same state
+    /// and the same results on every replica.
     ///
-    /// A refusal leaves everything but [`ClusterState::revision`] as it was.
+    /// A refused entry changes nothing except [`ClusterState::revision`].
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         self.apply_into(revision, entry, &mut Vec::new())
     }
 
-    /// As [`ClusterState::apply`]; `out` gets what leaves the state for the history, in order.
+    /// Like [`ClusterState::apply`], but also appends the history events to `out`, in order.
     pub fn apply_into(
         &mut self,
         revision: Revision,
@@ -54,7 +54,7 @@ impl ClusterState {
                 .and_then(|()| self.journal_noting(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
             Command::Place { reign, job } => self.check_reign(*reign).map(|()| {
-                // Its end may have been on its way when it was asked for; an end is for ever.
+                // The job may have ended after this entry was proposed, and that is final.
                 if self.unfinished.contains(job) {
                     self.change_job(*job, |job| job.attempt = job.attempt.next());
                 }
@@ -97,7 +97,7 @@ impl ClusterState {
         outcome.unwrap_or_else(Applied::Refused)
     }
 
-    /// Applies `change`, and gives the old values of the objects that it replaces to the history.
+    /// Applies `change` and records the old values of the changed objects in the history.
     fn noting_changes<T>(
         &mut self,
         job: Option<JobId>,
@@ -130,7 +130,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// After its destruction a cluster takes no new work; the job that did it may still end.
+    /// Checks that the cluster is neither destroyed nor merged into another. Such a cluster accepts
+    /// no new work, but the job that destroyed it may still finish.
     pub(super) fn check_lives(&self) -> Result<(), Fault> {
         if self.destroyed {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has been destroyed"));
@@ -189,7 +190,7 @@ impl ClusterState {
         Ok(Applied::Jobs(ids))
     }
 
-    /// Jobs that an opcode submits. They are acknowledged at once: its own job was.
+    /// Submits jobs on behalf of an opcode. They are acknowledged at once, as their parent job was.
     pub(super) fn submit_follow_ups(
         &mut self,
         jobs: &[NewJob],
@@ -254,11 +255,11 @@ impl ClusterState {
         }
     }
 
-    /// Erases what only an unfinished job needs, parameters that nobody is shown among it, and its
-    /// locks.
+    /// Ends a job. Releases its locks and erases the data that only a running job needs, including
+    /// its secret parameters.
     pub(super) fn finish_job(&mut self, id: JobId, at: Timestamp) {
         let secrets = &mut self.secrets;
-        // A repository keeps the secret of the job that has set it.
+        // A backup repository keeps using the secret of the job that configured it.
         let is_kept = |name: &SecretName| {
             self.repositories
                 .values()
@@ -287,7 +288,7 @@ impl ClusterState {
     }
 }
 
-/// Ends every opcode that has not ended.
+/// Ends every unfinished opcode of a job with `status` and `fault`.
 pub(super) fn end_unfinished_ops(
     job: &mut JobRecord,
     status: JobStatus,
@@ -301,7 +302,7 @@ pub(super) fn end_unfinished_ops(
     }
 }
 
-/// Whether every dependency of a job that gets this number names a job.
+/// Whether all dependencies of `job` resolve to valid job IDs if the job gets `id`.
 fn can_resolve(id: JobId, job: &NewJob) -> bool {
     let mut dependencies = job.ops.iter().flat_map(|op| &op.common.depends);
     dependencies.all(|dependency| dependency.resolved(id).is_some())

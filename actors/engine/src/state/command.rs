@@ -1,4 +1,4 @@
-//! The commands of the log.
+//! The commands that Raft log entries contain.
 
 use std::collections::BTreeMap;
 
@@ -18,93 +18,89 @@ use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
-/// Largest encoded entry. The largest real one submits 5,000 jobs (about 3 MiB). Lower would refuse
-/// such a batch; higher and one entry with its envelope no longer fits a frame of the link, so it
-/// could be stored but never replicated.
+/// The maximum size of an encoded entry. The largest realistic entry submits 5,000 jobs (about
+/// 3 MiB), which a lower limit would refuse. With a higher limit, an entry and its envelope would
+/// not fit into one frame, so it could be stored but never replicated.
 pub const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A decided command with its time.
+/// A Raft log entry: a command and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Entry {
-    /// The leader's clock when it was proposed.
+    /// The leader's time when it proposed the entry.
     pub at: Timestamp,
-    /// What is to become true.
     pub command: Command,
 }
 
-/// What an entry makes true. Each names the reign that proposed it, except those that begin one.
-/// From which level on each may appear says [`Command::level`].
+/// A change to the replicated state.
+///
+/// Every command except `Init` and `TakeOver` names the master term in which it was proposed, and
+/// is refused in any other term. [`Command::level`] returns the state level that it requires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     /// The first entry of a cluster.
     Init(Box<InitCluster>),
-    /// A leader begins its reign: the index of this entry is its id. Every unfinished job counts as
-    /// placed anew.
+    /// A leader starts its master term, whose ID is the index of this entry. Every unfinished job
+    /// gets a new attempt.
     TakeOver {
-        /// The leader.
+        /// The new master.
         node: NodeUuid,
     },
-    /// Jobs are submitted.
+    /// Submits jobs.
     Submit {
-        /// Proposed under this reign.
         reign: ReignId,
-        /// Repetition gets the same ids.
+        /// Makes the submission idempotent: a repeated request gets the same job IDs.
         #[cfg_attr(feature = "schema", schemars(with = "String"))]
         request: RequestId,
         jobs: Vec<NewJob>,
-        /// What their opcodes keep from sight until they end, under the names that these have.
+        /// The secret parameters of the opcodes, by the names that the opcodes use. They are kept
+        /// until their job ends.
         secrets: BTreeMap<SecretName, SealedSecret>,
     },
-    /// A job goes on.
+    /// Appends to the journal of a job.
     Job(Box<JobEntry>),
-    /// A job is placed on a new actor, because the old one failed: what that one proposed and has
-    /// not been applied yet is void.
+    /// Starts a new attempt of a job whose actor failed. Entries that the old attempt proposed and
+    /// that are not applied yet become invalid.
     Place {
         /// Proposed under this reign.
         reign: ReignId,
         job: JobId,
     },
-    /// Changes of the configuration outside of any job (join tokens).
+    /// Changes the configuration outside of a job, for example for join tokens.
     Config {
-        /// Proposed under this reign.
         reign: ReignId,
-        /// The changes, all or none.
+        /// The changes, which are applied atomically.
         deltas: Vec<ConfigDelta>,
     },
-    /// Jobs that have ended leave the state for the history.
+    /// Moves finished jobs from the state to the history.
     Archive {
-        /// Proposed under this reign.
         reign: ReignId,
-        /// Which; those that have not ended stay.
+        /// Unfinished jobs in this list are ignored.
         jobs: Vec<JobId>,
     },
-    /// Guests were seen to have changed.
+    /// Records observed status changes of guests.
     Transitions {
-        /// Proposed under this reign.
         reign: ReignId,
-        /// What was seen; what is no change when it is applied is left out.
+        /// Observations that change nothing when they are applied are ignored.
         seen: Vec<GuestSeen>,
     },
-    /// What only the version after this one knows.
+    /// A command that only the next version knows, for testing upgrades.
     #[cfg(feature = "next-version")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Trial {
-        /// Proposed under this reign.
         reign: ReignId,
         /// The new value of [`ClusterState::trial`](super::ClusterState::trial).
         value: u64,
     },
-    /// Every holder of the log knows the next level: what belongs to it may appear from here on.
+    /// Raises the state level, which enables its commands. Every Raft member supports that level.
     RaiseLevel {
-        /// Proposed under this reign.
         reign: ReignId,
-        /// The level that follows the present one.
+        /// The level after the current one.
         to: u32,
     },
-    /// A job is asked to stop.
+    /// Asks a job to cancel.
     Cancel {
         /// Proposed under this reign.
         reign: ReignId,
@@ -123,63 +119,61 @@ pub enum Command {
         reign: ReignId,
         jobs: Vec<JobId>,
     },
-    /// The opcodes of a job that have not begun get another urgency.
+    /// Changes the priority of a job's opcodes that have not started.
     ChangePriority {
-        /// Proposed under this reign.
         reign: ReignId,
         job: JobId,
-        /// The new urgency; lower is more urgent.
+        /// The new priority; lower values go first.
         priority: i8,
     },
 }
 
-/// The beginning of a cluster.
-// The level is in the entry: replicas of later programs must begin where this one did.
+/// The initial state of a cluster.
+// The level is in the entry so that replicas running later versions start at the same level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InitCluster {
     pub cluster: Cluster,
-    /// Its first group.
+    /// The first node group.
     pub group: NodeGroup,
-    /// Its first node, the master.
+    /// The first node, which is the master.
     pub node: Node,
-    /// The state level that it begins at: the newest of the program that makes it.
+    /// The initial state level: the newest one known to the version that creates the cluster.
     pub level: u32,
 }
 
-/// What has become of a job; all or none of it.
+/// A batch of facts for a job's journal, applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobEntry {
-    /// Proposed under this reign.
+    /// The master term in which the entry was proposed.
     pub reign: ReignId,
     pub job: JobId,
-    /// Proposed by this placement of it.
+    /// The attempt that proposed the entry.
     pub attempt: JobAttempt,
-    /// What has happened, in order.
+    /// The facts, in the order in which they happened.
     pub facts: Vec<JobFact>,
 }
 
-/// One thing that has happened in a job.
+/// One event in a job's journal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum JobFact {
-    /// It holds these locks from now on; replaces what it held. Empty releases all.
+    /// Replaces the set of locks that the job holds. An empty list releases them all.
     Locks(Vec<(LockName, LockMode)>),
-    /// An opcode has its locks and its plan.
+    /// An opcode has acquired its locks and has a plan.
     OpBegan {
         op_idx: u32,
-        /// When it began to wait.
+        /// When the opcode started to wait for its locks.
         start: Timestamp,
-        /// When it had its locks.
+        /// When it had acquired them.
         exec: Timestamp,
         plan: PlanRecord,
     },
-    /// A line for the log.
+    /// A line in the opcode's log.
     Log {
         op_idx: u32,
-        /// When it was said.
         at: Timestamp,
         kind: LogKind,
         text: String,
@@ -187,22 +181,22 @@ pub enum JobFact {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         progress: Option<Box<Progress>>,
     },
-    /// A step begins. A change of the configuration is made by this very entry, and its step is
-    /// done with it.
+    /// A step starts. If the step is a configuration change, this entry also applies the change and
+    /// completes the step.
     StepBegan {
         op_idx: u32,
-        /// Its number, from 0, without gaps.
+        /// The number of the step, counting from 0 without gaps.
         seq: u32,
         step: Step,
     },
     /// The call of a step has ended.
     StepEnded { op_idx: u32, seq: u32, result: StepResult },
-    /// The steps of the opcode are taken back from now on.
+    /// The rollback of the opcode's steps starts.
     Unwinding { op_idx: u32, fault: Fault },
-    /// A step has been taken back, or that failed. A change of the configuration is taken back by
-    /// this very entry, unless it says that it could not be.
+    /// The undo action of a step has finished or failed. If it is a configuration change, this
+    /// entry applies it, unless `result` is a failure.
     UndoEnded { op_idx: u32, seq: u32, result: StepResult },
-    /// An opcode has ended. After an error or a cancellation so have all that follow it.
+    /// An opcode has ended. An error or a cancellation also ends all later opcodes.
     OpEnded {
         op_idx: u32,
         /// `success`, `error` or `canceled`.
@@ -212,13 +206,13 @@ pub enum JobFact {
     },
 }
 
-/// What applying an entry answers to its proposer.
+/// The result of applying an entry, which is returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Applied {
-    /// Done; nothing to say.
+    /// The entry was applied and has no result.
     Done,
-    /// A reign has begun.
+    /// A new master term has started.
     Reign(ReignId),
     /// The ids of jobs that were submitted or archived, in order.
     Jobs(Vec<JobId>),
@@ -227,13 +221,13 @@ pub enum Applied {
 }
 
 impl JobFact {
-    /// A line for the log of an opcode.
+    /// Creates a line for the log of an opcode.
     #[must_use]
     pub fn log(op_idx: u32, at: Timestamp, kind: LogKind, text: String) -> Self {
         Self::Log { op_idx, at, kind, text, progress: None }
     }
 
-    /// A line that reports progress, as text and as data.
+    /// Creates a log line that reports progress, both as text and as data.
     #[must_use]
     pub fn progress(op_idx: u32, at: Timestamp, progress: Progress) -> Self {
         Self::Log {

@@ -1,4 +1,4 @@
-//! Applying changes of the configuration.
+//! Applies configuration changes to the cluster state.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use gantry_model::units::{MiB, Timestamp};
 use super::{ClusterState, not_known};
 
 impl ClusterState {
-    /// Makes all changes, or none.
+    /// Applies all changes atomically.
     pub(super) fn change_config(
         &mut self,
         deltas: &[ConfigDelta],
@@ -135,7 +135,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Its join token goes with it: a node that was removed needs a new one to come back.
+    /// Removes a node and its join token. A removed node needs a new token to rejoin.
     fn remove_node(&mut self, uuid: NodeUuid) -> Result<(), Fault> {
         let Some(node) = self.nodes.get(&uuid) else {
             return refuse(FaultCode::UnknownEntity, format!("node {uuid} does not exist"));
@@ -155,8 +155,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The master stays a candidate, whoever decided what when: a takeover may have come between
-    /// (P34).
+    /// Changes a node. The master must remain a candidate. That is checked here because a takeover
+    /// may have happened since the change was planned.
     fn change_node(
         &mut self,
         uuid: NodeUuid,
@@ -185,7 +185,7 @@ impl ClusterState {
         node.mtime = at;
         let is_candidate = node.role() == NodeRole::Candidate;
         if (was_candidate && !is_candidate) || (held_log && !node.is_to_hold_log()) {
-            // Copies of its keys must not outlive its rights.
+            // Copies of the node's keys must not outlive its privileges.
             self.revoke(uuid.into());
         }
         Ok(())
@@ -233,8 +233,8 @@ impl ClusterState {
         }
     }
 
-    /// Issues a token; expired and used ones of the same name go, so that their number is bounded
-    /// by that of nodes being added.
+    /// Issues a join token. It also removes expired tokens and older tokens for the same node name,
+    /// so there are never more tokens than nodes being added.
     fn issue_token(&mut self, token: &JoinTokenRecord, at: Timestamp) -> Result<(), Fault> {
         match (self.node_names.get(&token.node_name), &token.readd) {
             (Some(_), None) => {
@@ -305,7 +305,7 @@ impl ClusterState {
         refuse(FaultCode::InsufficientResources, text)
     }
 
-    /// Whether an instance can have these nodes.
+    /// Checks that the nodes exist and are distinct.
     fn check_places(&self, primary: NodeUuid, secondary: Option<NodeUuid>) -> Result<(), Fault> {
         if secondary == Some(primary) {
             let text = format!("node {primary} cannot be primary and secondary of one instance");
@@ -318,8 +318,8 @@ impl ClusterState {
         }
     }
 
-    /// What an instance has for itself alone. Two that were decided at the same time may have
-    /// chosen the same; the second is refused.
+    /// Reserves the MAC addresses, ports and IP addresses of an instance. Two concurrent jobs may
+    /// have chosen the same one, in which case the second is refused.
     pub(super) fn reserve(&mut self, instance: &Instance) -> Result<(), Fault> {
         for nic in &instance.nics {
             if self.macs.insert(nic.mac.clone(), instance.uuid).is_some() {
@@ -339,7 +339,7 @@ impl ClusterState {
         self.free_addresses(instance.uuid, instance.addresses());
     }
 
-    /// Removing what is not there is fine: it is also how an addition is taken back.
+    /// Removes an instance. It need not exist, because this is also how an addition is rolled back.
     fn remove_instance(&mut self, uuid: InstanceUuid) -> Result<(), Fault> {
         if let Some(instance) = self.instances.remove(&uuid) {
             self.instance_names.remove(&instance.name);
@@ -374,7 +374,7 @@ impl ClusterState {
         let instance = Arc::make_mut(instance);
         let is_offline = |node: &NodeUuid| self.nodes.get(node).is_some_and(|node| node.offline);
         match change {
-            // Nothing that anybody sees of the instance is another then.
+            // This changes nothing that users see, so the serial number and mtime stay the same.
             InstanceChange::BeginMigration(open) => return begin_migration(instance, *open),
             InstanceChange::AdminState(state) => instance.admin_state = *state,
             InstanceChange::Os { os, osparams, osparams_private } => {
@@ -400,7 +400,7 @@ impl ClusterState {
             }
             InstanceChange::Start { epoch, remember } => {
                 raise_epoch(instance, *epoch)?;
-                // All others were asked before the start, and run nothing of it.
+                // All online nodes were checked before the start and do not run the guest.
                 instance.unstopped.retain(is_offline);
                 if *remember {
                     instance.admin_state = AdminState::Up;
@@ -421,7 +421,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Moves the names and addresses that an instance gives up or takes with a change.
+    /// Updates the name index and the reservations for a change of an instance.
     fn update_indexes(&mut self, uuid: InstanceUuid, change: &InstanceChange) -> Result<(), Fault> {
         let present = |state: &Self| state.instances.get(&uuid).cloned();
         match change {
@@ -449,7 +449,7 @@ impl ClusterState {
     }
 }
 
-/// Keeps what is not a setting.
+/// Replaces the cluster's settings and keeps its other fields.
 fn replace(present: &mut Cluster, new: &Cluster) {
     let Cluster { uuid, ctime, serial, tags, ca_certificate, images, .. } = present.clone();
     *present = Cluster { uuid, ctime, serial, tags, ca_certificate, images, ..new.clone() };
@@ -468,7 +468,7 @@ fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {
     }
 }
 
-/// Whatever ran under the old epoch is fenced off by it.
+/// Raises the run epoch, which fences off any guest of an older epoch.
 fn raise_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
     check_above(instance, epoch, instance.run_epoch)?;
     instance.run_epoch = epoch;
@@ -492,7 +492,7 @@ fn fit_out(instance: &mut Instance, hardware: Hardware) {
     instance.secondary = secondary;
 }
 
-/// No other start may have the epoch of a guest that is being moved, whatever becomes of it.
+/// Reserves the epoch of a migration. No other start may use it, even if the migration fails.
 fn begin_migration(instance: &mut Instance, open: OpenMigration) -> Result<(), Fault> {
     check_above(instance, open.epoch, instance.last_epoch())?;
     instance.open_migration = Some(open);
@@ -503,7 +503,7 @@ fn check_above(instance: &Instance, epoch: RunEpoch, last: RunEpoch) -> Result<(
     if epoch > last {
         return Ok(());
     }
-    // Not a stale token: that would tell the job that it has a successor.
+    // Not `StaleToken`, which would tell the job that a newer attempt has replaced it.
     let text = format!("instance {}: epoch {epoch} is not above {last}", instance.name);
     refuse(FaultCode::WrongState, text)
 }

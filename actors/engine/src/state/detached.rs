@@ -1,4 +1,5 @@
-//! Disks that belong to no instance. They keep their nodes and the cluster from being removed.
+//! Detached disks, which belong to no instance. They block the removal of their nodes and the
+//! destruction of the cluster.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::ClusterState;
 use super::config::refuse;
 
 impl ClusterState {
-    /// All detached disks as views get them, each with the names of its nodes.
+    /// Returns all detached disks with their secrets redacted, each with the names of its nodes.
     #[must_use]
     pub fn detached_by_name(&self) -> Vec<(DetachedDisk, Vec<String>)> {
         let shown = |detached: &Arc<DetachedDisk>| {
@@ -24,7 +25,7 @@ impl ClusterState {
     /// Checks that a node, or the whole cluster, has no detached disk.
     ///
     /// # Errors
-    /// When there is one; the fault says how to delete it.
+    /// `WrongState` if there is one. The message explains how to delete it.
     pub fn check_nothing_detached(&self, node: Option<NodeUuid>) -> Result<(), Fault> {
         let mut all = self.detached.values();
         let Some(found) = all.find(|it| node.is_none_or(|node| it.nodes.contains(&node))) else {
@@ -41,7 +42,8 @@ impl ClusterState {
         refuse(FaultCode::WrongState, text)
     }
 
-    /// Its ports stay reserved for its last instance, even if that is removed.
+    /// Records a detached disk. Its ports stay reserved for its last instance, even after that
+    /// instance is removed.
     pub(super) fn detach_disk(&mut self, detached: &DetachedDisk) -> Result<(), Fault> {
         self.detached.insert(detached.disk.uuid, Arc::new(detached.clone()));
         self.take_ports(detached.disk.instance, detached.disk.location.ports())

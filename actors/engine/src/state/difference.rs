@@ -1,7 +1,6 @@
-//! What is different between two states of the configuration, for people.
+//! Human-readable differences between two versions of the configuration.
 //!
-//! Who may call it: whoever shows what would change. Deliberately absent: jobs, locks, tokens,
-//! secrets, and what only counts changes (serial numbers, times).
+//! Jobs, locks, tokens, secrets, serial numbers and modification times are not compared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,17 +16,17 @@ use serde_json::{Map, Value};
 use super::past::Old;
 use super::{Change, ClusterState};
 
-/// Fields that jobs keep for themselves. The history leaves them out.
+/// Fields that jobs use internally. The history leaves them out.
 const BOOKKEEPING: [&str; 3] = ["run_epoch", "open_migration", "unstopped"];
 
-/// Fields that say only that something has changed.
+/// Fields that only indicate that something has changed.
 const COUNTERS: [&str; 2] = ["serial", "mtime"];
 
 impl ClusterState {
-    /// What is different in the configuration of a later state, object by object.
+    /// Lists the configuration differences between this state and `later`, object by object.
     ///
     /// # Errors
-    /// When an object cannot be encoded, which would also make a snapshot impossible.
+    /// If an object cannot be encoded as JSON, which would also make a snapshot impossible.
     pub fn differences(&self, later: &Self) -> Result<Vec<PlannedChange>, serde_json::Error> {
         let mut changes = Vec::new();
         if self.destroyed != later.destroyed {
@@ -47,10 +46,10 @@ impl ClusterState {
         Ok(changes)
     }
 
-    /// What a change did that led to this state, with names instead of ids.
+    /// Describes the change that led to this state, with names instead of IDs.
     ///
     /// # Errors
-    /// As [`ClusterState::differences`].
+    /// The same as for [`ClusterState::differences`].
     pub fn describe(&self, change: &Change) -> Result<Vec<PlannedChange>, serde_json::Error> {
         let mut all = Vec::new();
 
@@ -81,7 +80,7 @@ impl ClusterState {
         Ok(details)
     }
 
-    /// Replaces a value that is the id of an object, or a list of such, by names.
+    /// Replaces an object ID, or a list of IDs, with the names of the objects.
     pub fn name_ids(&self, value: &mut Value) {
         if let Value::Array(items) = value {
             items.iter_mut().for_each(|item| self.name_ids(item));
@@ -107,7 +106,7 @@ fn instance(instance: &Instance) -> ChangedObject {
     ChangedObject::Instance(instance.name.to_string())
 }
 
-/// One change for each value that differs inside a structure, such as `beparams.maxmem`.
+/// Splits a change into one change per differing nested value, such as `beparams.maxmem`.
 fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
     let keys: BTreeSet<String> = match (&change.before, &change.after) {
         _ if change.before == change.after => BTreeSet::new(),
@@ -135,7 +134,7 @@ fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
     }
 }
 
-/// Takes the values out that nobody is shown. That they differ may be seen.
+/// Redacts secret values. The fact that they differ stays visible.
 fn redact(change: &mut PlannedChange) {
     const PRIVATE: &str = "osparams_private";
     for value in [&mut change.before, &mut change.after] {
@@ -150,7 +149,7 @@ fn redact(change: &mut PlannedChange) {
     }
 }
 
-/// The secrets in the links of replicated disks.
+/// Redacts the secrets in the replication links of disks.
 fn redact_links(value: &mut Value) {
     if let Some(secret) = value.pointer_mut("/link/salt") {
         *secret = REDACTED.into();
@@ -186,7 +185,7 @@ fn compare_replaced<K: Ord, T: Serialize>(
     before.iter().try_for_each(|(key, old)| compare(old.as_ref(), after.get(key), &name, changes))
 }
 
-/// Each image is shown as an object of its own.
+/// Compares the cluster objects. Each image is reported as a separate object.
 fn compare_clusters(
     before: Option<&Arc<Cluster>>,
     after: Option<&Arc<Cluster>>,
@@ -211,7 +210,7 @@ fn compare<T: Serialize>(
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     match (before, after) {
-        // The states share what nobody has touched.
+        // The two states share unchanged objects.
         (Some(old), Some(new)) if Arc::ptr_eq(old, new) => {}
         (Some(old), Some(new)) => {
             let old_fields = fields(old.as_ref())?;

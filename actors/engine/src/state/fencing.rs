@@ -1,13 +1,14 @@
-//! What is to become of nodes that have fallen silent while instances should run there.
+//! Automatic fencing of unresponsive nodes and failover of their instances.
 //!
-//! Silence proves nothing: the machine may go on running its guests. So it is switched off first,
-//! and only when its management says that it is off do its instances go elsewhere (a guest never
-//! runs twice). All of it is ordinary jobs, submitted together: one that switches the machine off,
-//! proves it and marks the node offline, and one failover for each instance, which begins only if
-//! that has succeeded. The jobs are all that is remembered: who leads next finds them by their
-//! reason trail.
+//! An unresponsive node may still be running its guests, and a guest must never run twice. So the
+//! node is powered off first, and its instances fail over only after its out-of-band management
+//! confirms that it is off.
 //!
-//! Pure; asked after every look at the nodes. Deliberately absent: asking them.
+//! All of this happens in ordinary jobs that are submitted together. The first powers the node off,
+//! confirms that and marks the node offline. One failover job per instance depends on its success.
+//! These jobs are the only persistent state: the next leader finds them by their reason trail.
+//!
+//! This module does no I/O. The caller polls the nodes and then calls [`Fencing::step`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,56 +26,57 @@ use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
 
-/// Source in the reason trail of all these jobs; the text beside it is the name of the node.
+/// The source in the reason trail of all fencing jobs. The reason's text is the node name.
 pub const FENCING: &str = "gantry:master:fencing";
 
-/// After so many looks in a row without an answer a node is given up. With ten seconds between them
-/// that is a minute. A daemon that starts again is silent for a second, one that is upgraded by a
-/// slow package manager for some; fewer would switch off machines that only do that, more keeps
-/// instances down for longer.
+/// A node is fenced after it misses this many polls in a row, which is one minute at ten seconds
+/// per poll. A restarting daemon is silent for a second, or for several during a slow package
+/// upgrade. A lower value would power off such nodes; a higher one keeps instances down longer.
 pub const SILENT_LOOKS: u32 = 6;
 
-/// Most nodes that may be silent for any of them to be given up. More at once is a switch, a room
-/// or the leader itself, and switching machines off makes it worse.
+/// No node is fenced if more than this many are silent. The likely cause is then a switch, a whole
+/// server room or the leader itself, and powering nodes off would make things worse.
 const SILENT_MAX: usize = 3;
 
-/// Pause after the first failure; it doubles with each further one.
+/// The delay after the first failure. It doubles with each further failure.
 const RETRY_FIRST: Millis = Millis(60_000);
 
-/// Longest such pause. Somebody has to look by then; more would ignore that they have.
+/// The longest retry delay. By then an administrator has to step in, and a longer delay would keep
+/// their repair from taking effect.
 const RETRY_MAX: Millis = Millis(3_600_000);
 
-/// Urgency of the jobs: people wait for these instances.
+/// The priority of fencing jobs. It is high because users are waiting for these instances.
 const PRIORITY: i8 = -10;
 
-/// What is to be done, or said.
+/// An action for the caller to take, or a condition to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FencingEffect {
-    /// Submit these together.
+    /// Submit these jobs as one batch.
     Submit {
         node: NodeName,
-        /// The jobs, in this order.
+        /// The jobs, in submission order.
         jobs: Vec<NewJob>,
     },
-    /// So many are silent that the fault is rather ours, or that of the network. Nothing is done.
+    /// So many nodes are silent that the leader or the network is probably at fault. No node is
+    /// fenced.
     TooMany { silent: Vec<NodeName> },
-    /// A job of an earlier attempt has failed. The instances stay, until it is tried again.
+    /// A job of an earlier attempt has failed. The instances stay where they are until the retry.
     Failed {
         node: NodeName,
         job: JobId,
-        /// When it is tried again.
+        /// When the retry is due.
         again: Timestamp,
     },
 }
 
-/// How often in a row nodes have not answered this leader. A new one begins anew.
+/// Counts the consecutive polls that each node has missed. A new leader starts from zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Fencing {
     silent: BTreeMap<NodeUuid, u32>,
 }
 
 impl Fencing {
-    /// After a look at all nodes in use, of which `answered` have answered.
+    /// Handles one poll of all online nodes, to which the nodes in `answered` responded.
     #[must_use]
     pub fn step(
         &mut self,
@@ -109,14 +111,14 @@ impl Fencing {
 }
 
 impl ClusterState {
-    /// The nodes in use but for the master.
+    /// Returns all online nodes except the master.
     pub fn others_in_use(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.nodes.values().map(AsRef::as_ref);
         nodes.filter(|node: &&Node| !node.offline && self.master != Some(node.uuid))
     }
 }
 
-/// One look.
+/// The result of one poll, from which the fencing jobs are planned.
 struct Look<'a> {
     state: &'a ClusterState,
     answered: &'a BTreeSet<NodeUuid>,
@@ -124,7 +126,7 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// What is to be done for a node that is given up, or was switched off by such a job.
+    /// Decides what to do for a node that is due to be fenced or that a fencing job powered off.
     fn rescue(&self, node: &Node) -> Option<FencingEffect> {
         let of_node = |job: &&JobRecord| is_for(job, &node.name);
         let jobs: Vec<&JobRecord> =
@@ -139,7 +141,7 @@ impl Look<'_> {
             return None;
         }
         let since = &jobs[proof.map_or(0, |idx| idx + 1)..];
-        // What depended on a proof that failed says nothing of its own.
+        // Jobs that failed only because the power-off failed do not count as separate failures.
         let counts =
             |job: &&&JobRecord| job.status() != JobStatus::Success && (node.offline || proves(job));
         let failed: Vec<&&JobRecord> = since.iter().filter(counts).collect();
@@ -161,7 +163,7 @@ impl Look<'_> {
         let mut jobs: Vec<NewJob> = moves.into_iter().map(failover).collect();
         if !node.offline {
             jobs.extend(self.fill_pool(node));
-            // All of them wait for the proof, which is the first of the batch.
+            // All of them depend on the power-off job, which is the first of the batch.
             for (back, job) in (1..).zip(&mut jobs) {
                 let states = vec![JobStatus::Success];
                 let proof = Dependency { job: JobId(0), states, back: Some(back) };
@@ -172,7 +174,7 @@ impl Look<'_> {
         Some(FencingEffect::Submit { node: node.name.clone(), jobs })
     }
 
-    /// Off, proven, and out of use.
+    /// Builds the job that powers the node off, confirms it and marks the node offline.
     fn switch_off(&self, node: &Node) -> NewJob {
         let off = OobCommand {
             ignore_status: true,
@@ -182,8 +184,8 @@ impl Look<'_> {
         NewJob { ops: vec![OpRequest { op: off.into(), common: self.common(node) }] }
     }
 
-    /// Fills the candidate pool where the node leaves a gap. Nobody waits for it: it takes the
-    /// locks of all nodes, and a log has to be sent.
+    /// Builds a job that refills the candidate pool if losing the node leaves it too small. No job
+    /// depends on it, because it locks all nodes and has to transfer the Raft log.
     fn fill_pool(&self, node: &Node) -> Option<NewJob> {
         let rest = self.state.pool_without(&BTreeSet::from([node.uuid]));
         if !node.master_candidate || rest.now >= rest.wanted {
@@ -206,7 +208,7 @@ impl Look<'_> {
         OpCommon { priority: PRIORITY, reason, ..OpCommon::default() }
     }
 
-    /// The failovers of what should run on a node and can run elsewhere.
+    /// Builds a failover for each instance that should run on the node and can run elsewhere.
     fn moves(&self, node: &Node) -> Vec<InstanceFailover> {
         let instances = self.state.instances.values().filter(|i| i.primary == node.uuid);
         let mut given: BTreeMap<NodeUuid, usize> = BTreeMap::new();
@@ -226,7 +228,7 @@ impl Look<'_> {
                 unattended: true,
                 target_node,
                 iallocator: None,
-                // It has run as it is; that its policy has changed is no reason to leave it down.
+                // The instance was already running, so a changed policy must not keep it down.
                 ignore_ipolicy: true,
             })
         };
@@ -235,13 +237,13 @@ impl Look<'_> {
 
     fn can_take(&self, node: NodeUuid) -> bool {
         let is_heard = self.answered.contains(&node) || self.state.master == Some(node);
-        // One in maintenance may be rebooted at any moment.
+        // A node in maintenance may be rebooted at any moment.
         let is_fit = |node: &Node| !node.offline && node.vm_capable && !node.is_in_maintenance();
         is_heard && self.state.nodes.get(&node).is_some_and(|node| is_fit(node))
     }
 
-    /// Where an instance goes that every node could run: to the one with the fewest, counting those
-    /// that it has just been given.
+    /// Picks the target for an instance that could run on any node: the node in the same group
+    /// with the fewest instances, counting those already in `assigned`.
     fn least_used(&self, old: &Node, given: &mut BTreeMap<NodeUuid, usize>) -> Option<NodeName> {
         let can_take = |node: &&std::sync::Arc<Node>| {
             self.can_take(node.uuid) && !node.drained && node.group == old.group
@@ -258,8 +260,8 @@ impl Look<'_> {
 }
 
 impl ClusterState {
-    /// Why an instance stays down when the machine of its node dies, although `auto_failover` is
-    /// on; nothing where it goes elsewhere.
+    /// Returns why an instance would stay down if its node died, even with `auto_failover` enabled.
+    /// Returns `None` if it would fail over.
     #[must_use]
     pub fn why_it_stays(&self, instance: &Instance) -> Option<String> {
         let cluster = self.cluster.as_ref()?;
@@ -267,7 +269,7 @@ impl ClusterState {
         if !template.is_mirrored() && !template.is_everywhere() {
             return Some(format!("no other node can access its disks ({template})"));
         }
-        // Ganeti's mark of what a cluster has room for after the loss of a node.
+        // As in Ganeti, N+1 capacity is only reserved for instances with `auto_balance`.
         if !instance.beparams.over(&cluster.beparams).auto_balance {
             return Some("its backend parameter auto_balance is off".to_owned());
         }
@@ -282,18 +284,18 @@ impl ClusterState {
     }
 }
 
-/// Whether a job was submitted for a node here.
+/// Whether the job is a fencing job for `node`.
 fn is_for(job: &JobRecord, node: &NodeName) -> bool {
     let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
     reasons.into_iter().any(|reason| reason.source == FENCING && reason.text == node.as_str())
 }
 
-/// Whether it is the job that proves the machine to be off.
+/// Whether the job is the one that powers the node off and confirms it.
 fn proves(job: &JobRecord) -> bool {
     job.ops.iter().any(|op| matches!(op.input.op, OpCode::OobCommand(_)))
 }
 
-/// How long after so many failures it is tried again.
+/// Returns the retry delay after `n_failed` failures.
 fn retry_pause(n_failed: usize) -> Millis {
     let doublings = u32::try_from(n_failed.saturating_sub(1)).unwrap_or(u32::MAX);
     let factor = 2_u64.checked_pow(doublings).unwrap_or(u64::MAX);

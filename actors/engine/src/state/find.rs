@@ -1,8 +1,8 @@
-//! Objects by what people type: a name, the first labels of one, or an id (C208).
+//! Lookup of objects by name, abbreviated name or UUID.
 //!
-//! `node1` is `node1.example.com` if no other name begins with `node1.`; a name that is complete
-//! wins. Everything that takes a name from outside goes through here, so that a name means the same
-//! to a query and to a job.
+//! As in Ganeti, `node1` means `node1.example.com` if no other name starts with `node1.`, and an
+//! exact match wins. All names from user input are resolved here, so that queries and jobs agree on
+//! what a name means.
 
 use std::sync::Arc;
 
@@ -17,15 +17,15 @@ use uuid::Uuid;
 
 use super::ClusterState;
 
-/// Candidates named when a name is not unique. More would bury the sentence.
+/// The most candidates that an error lists for an ambiguous name, to keep the message readable.
 const CANDIDATES_MAX: usize = 5;
 
 impl ClusterState {
-    /// Whether a message of a job's actor is of the present placement of a job that has not ended.
-    /// One of an older placement, or of an older leader, may come at any time later.
+    /// Checks that a message from a job actor belongs to the current attempt of an unfinished job.
+    /// Messages from an older attempt, or from under an older leader, can arrive at any time.
     ///
     /// # Errors
-    /// When it is not; nothing may be done for its sake.
+    /// `StaleToken` if it does not. The caller must then not act on the message.
     pub fn check_placement(&self, job: JobId, attempt: JobAttempt) -> Result<(), Fault> {
         let record = self.jobs.get(&job).filter(|record| !record.status().is_final());
         if record.is_some_and(|record| record.attempt == attempt) {
@@ -35,9 +35,9 @@ impl ClusterState {
         Err(Fault::new(FaultCode::StaleToken, text))
     }
 
-    /// Whether jobs stop waiting for this node if it does not answer: its machine was switched off,
-    /// it is marked offline, or a job is to mark it so or to add it again. That job may need the
-    /// locks of the jobs that wait.
+    /// Whether jobs should stop waiting for this node if it does not answer. That is the case if it
+    /// is powered off or offline, or if an unfinished job will mark it offline or re-add it. That
+    /// job may need the locks of the waiting jobs.
     #[must_use]
     pub fn is_given_up(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
@@ -49,8 +49,8 @@ impl ClusterState {
         !node.powered || node.offline || self.is_to_be_done(gives_up)
     }
 
-    /// Whether jobs do not even wait for what this node is doing: somebody marks it offline by
-    /// force. One that is connected may be at work, or keep silent for ever.
+    /// Whether an unfinished job will mark this node offline by force. Jobs then do not even wait
+    /// for calls in progress, because a connected node may be busy or may never answer.
     #[must_use]
     pub fn is_forced_off(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
@@ -62,21 +62,20 @@ impl ClusterState {
         })
     }
 
-    /// Whether an unfinished job has such an opcode. A dry run does nothing, so it does not count.
+    /// Whether an unfinished job has an opcode that matches `predicate`. Dry runs do not count.
     fn is_to_be_done(&self, wanted: impl Fn(&OpCode) -> bool) -> bool {
         let unfinished = self.unfinished.iter().filter_map(|job| self.jobs.get(job));
         let mut ops = unfinished.flat_map(|job| &job.ops).map(|op| &op.input);
         ops.any(|input| !input.common.dry_run && wanted(&input.op))
     }
 
-    /// What a node is called, for people: its name, or its id where the configuration does not know
-    /// it (any more).
+    /// Returns the name of a node for display, or its UUID if it is not in the configuration.
     #[must_use]
     pub fn name_of_node(&self, node: NodeUuid) -> String {
         self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
     }
 
-    /// What the node, instance, group or network with this id is called.
+    /// Returns the name of the node, instance, group or network with this UUID.
     #[must_use]
     pub fn name_of(&self, id: Uuid) -> Option<String> {
         let node = self.nodes.get(&NodeUuid(id)).map(|node| node.name.to_string());
@@ -86,7 +85,7 @@ impl ClusterState {
             .or_else(|| self.networks.get(&NetworkUuid(id)).map(|net| net.name.to_string()))
     }
 
-    /// The name of a lock for people: it has the name of the node instead of its id.
+    /// Returns the name of a lock for display, with the object's name instead of its UUID.
     #[must_use]
     pub fn name_of_lock(&self, lock: &LockName) -> String {
         let id = match &lock.member {
@@ -99,16 +98,16 @@ impl ClusterState {
         }
     }
 
-    /// The program that reaches the machine of a node from outside, if it has one.
+    /// Returns the out-of-band management program of a node, if it has one.
     #[must_use]
     pub fn oob_program<'a>(&'a self, node: &'a Node) -> Option<&'a str> {
         self.defaults_in(node.group)?.oob_program(&node.ndparams)
     }
 
-    /// The node that is meant by this text.
+    /// Finds a node by UUID, name or abbreviated name.
     ///
     /// # Errors
-    /// When there is none, or more than one.
+    /// `UnknownEntity` if no node matches, `ResourceNotUnique` if several do.
     pub fn find_node(&self, typed: &str) -> Result<&Arc<Node>, Fault> {
         if let Some(node) = typed.parse().ok().and_then(|uuid: NodeUuid| self.nodes.get(&uuid)) {
             return Ok(node);
@@ -118,10 +117,10 @@ impl ClusterState {
         self.nodes.get(uuid).ok_or_else(|| not_known("Node", typed))
     }
 
-    /// The instance that is meant by this text.
+    /// Finds an instance by UUID, name or abbreviated name.
     ///
     /// # Errors
-    /// When there is none, or more than one.
+    /// `UnknownEntity` if no instance matches, `ResourceNotUnique` if several do.
     pub fn find_instance(&self, typed: &str) -> Result<&Arc<Instance>, Fault> {
         let by_uuid = |uuid: InstanceUuid| self.instances.get(&uuid);
         if let Some(instance) = typed.parse().ok().and_then(by_uuid) {
@@ -132,10 +131,10 @@ impl ClusterState {
         self.instances.get(uuid).ok_or_else(|| not_known("Instance", typed))
     }
 
-    /// The node group of this name, or with this id. The name must be complete.
+    /// Finds a node group by UUID or full name.
     ///
     /// # Errors
-    /// When there is none.
+    /// `UnknownEntity` if no group matches.
     pub fn find_group(&self, typed: &GroupName) -> Result<&Arc<NodeGroup>, Fault> {
         let by_uuid = |uuid: GroupUuid| self.groups.get(&uuid);
         let by_name = || self.groups.values().find(|group| group.name == *typed);
@@ -154,7 +153,7 @@ fn complete<'a, N: Ord + Clone, U: Clone>(
         return Ok(found);
     }
     let start = as_str(typed);
-    // Sorted, so all that begin with the text are neighbours.
+    // The map is sorted, so all names with this prefix are adjacent.
     let longer: Vec<(&N, &U)> = names
         .range(typed.clone()..)
         .take_while(|(name, _)| as_str(name).starts_with(start))
@@ -172,19 +171,19 @@ fn complete<'a, N: Ord + Clone, U: Clone>(
     }
 }
 
-/// The fault of an object that a job is to act on and that does not exist, in Ganeti's words;
-/// `what` begins a sentence.
+/// Returns Ganeti's error for a missing object that a job should act on. `kind` starts the message,
+/// so it must be capitalized.
 #[must_use]
 pub fn not_known(what: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{what} '{name}' not known"))
 }
 
-/// The fault of a name in a list of what is to be shown, in Ganeti's words for that case.
+/// Returns Ganeti's error for a missing object that a query names.
 pub(crate) fn not_found(what: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{what} name {name} not found"))
 }
 
-/// The fault of what is known by something else than a name.
+/// Returns the error for a missing object for which Ganeti has no message, such as a lock.
 pub(crate) fn unknown(what: &str, name: &str) -> Fault {
     Fault::new(FaultCode::UnknownEntity, format!("{what} {name} does not exist"))
 }

@@ -1,4 +1,4 @@
-//! Node groups in the state: their changes, their members, and what these inherit.
+//! Node groups: membership, inherited defaults, and changes to groups.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use super::config::refuse;
 use super::{ClusterState, unknown};
 
 impl ClusterState {
-    /// What the nodes and instances of a group inherit; `None` before the cluster exists.
+    /// The defaults that a group's nodes and instances inherit; `None` before the cluster exists.
     #[must_use]
     pub fn defaults_in(&self, group: GroupUuid) -> Option<Defaults<'_>> {
         let group = self.groups.get(&group).map(Arc::as_ref);
         Some(Defaults { cluster: self.cluster.as_ref()?, group })
     }
 
-    /// The same for the group of a node.
+    /// Like [`Self::defaults_in`], for the group that `node` belongs to.
     #[must_use]
     pub fn defaults_on(&self, node: NodeUuid) -> Option<Defaults<'_>> {
         let group = self.group_of(node).and_then(|group| self.groups.get(&group));
@@ -83,7 +83,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The last group always has a node, the master.
+    /// Removes an empty group. The last group is never empty, because it contains the master.
     pub(super) fn remove_group(&mut self, uuid: GroupUuid) -> Result<(), Fault> {
         let group = self.groups.remove(&uuid).ok_or_else(|| no_group(uuid))?;
         if let Some(node) = self.nodes_in(uuid).next() {
@@ -113,7 +113,7 @@ fn no_group(uuid: GroupUuid) -> Fault {
 }
 
 impl ClusterState {
-    /// Whether disks on LVM get whole devices on this node (row D100).
+    /// Whether LVM disks on this node get whole physical volumes (Ganeti's `exclusive_storage`).
     #[must_use]
     pub fn has_exclusive_storage(&self, node: &gantry_model::config::Node) -> bool {
         let defaults = self.defaults_in(node.group);

@@ -1,11 +1,9 @@
-//! What leaves the state for the history: finished jobs, what became of guests, and the old values
-//! of objects that have changed.
+//! History records: archived jobs, guest state changes, and the old values of changed objects.
 //!
-//! The state keeps only how many records have left it and a hash over all of them
-//! ([`HistoryHead`]). Both are part of the state's hash, so replicas that compare their states also
-//! prove to each other that their histories are equal, and a record that is fetched from another
-//! replica can be checked. Deliberately absent: where the records go ([`ClusterState::apply`] hands
-//! them out), how long they are kept there.
+//! The state keeps only the number of records and a hash chain over them ([`HistoryHead`]). Both
+//! are part of the state's hash, so replicas with equal states also have equal histories, and a
+//! record fetched from another replica can be verified. [`ClusterState::apply_into`] returns the
+//! records; the store decides where and for how long they are kept.
 
 use std::collections::BTreeSet;
 
@@ -20,19 +18,18 @@ use sha2::{Digest, Sha256};
 
 use super::{Applied, BATCH_MAX, Change, ClusterState, FINISHED_JOBS_MAX};
 
-/// Bytes of one encoded record that are kept whole. A larger job loses the log lines of its
-/// opcodes, then their results: it must still fit a message to another replica (16 MiB). The input
-/// of the largest job that can be submitted is some 10 MiB; lower would cut it, higher would make a
-/// record that cannot be replicated.
+/// Size in bytes above which an encoded record is truncated. A larger job first loses the log lines
+/// of its opcodes, then their results, so that it fits into a message to another replica (16 MiB).
+/// The limit must exceed the input of the largest job that can be submitted, about 10 MiB.
 pub const HISTORY_RECORD_BYTES_MAX: usize = 12 * 1024 * 1024;
 
-/// How much has left the state.
+/// The length and hash of the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryHead {
-    /// How many records; the next one has this position.
+    /// The number of records, which is also the position of the next one.
     pub count: u64,
-    /// Hash over all of them, each with the hash before it; hexadecimal, empty before the first.
+    /// SHA-256 chain over all records, in hexadecimal; empty before the first record.
     pub chain: String,
 }
 
@@ -49,34 +46,34 @@ impl HistoryHead {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryRecord {
-    /// Its place, from 0, without gaps.
+    /// The index in the history; starts at 0 and has no gaps.
     pub position: u64,
-    /// The entry that made it.
+    /// The log entry that produced this record.
     pub revision: Revision,
     /// The time of that entry.
     pub at: Timestamp,
     pub event: HistoryEvent,
 }
 
-/// What a record of the history holds.
+/// The content of a history record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryEvent {
-    /// A job that had ended and was archived.
+    /// A finished job that was archived.
     Job {
         job: Box<JobRecord>,
-        /// Whether log lines or results were cut off, because it was too large.
+        /// Whether log lines or results were dropped because the record was too large.
         cut: bool,
     },
-    /// The guest of an instance changed.
+    /// The guest of an instance changed its state.
     Guest { instance: InstanceUuid, transition: Transition },
     /// The configuration changed.
     Change(Box<Change>),
 }
 
 impl HistoryRecord {
-    /// The job in it, if it holds one.
+    /// The archived job, if this record holds one.
     #[must_use]
     pub fn job(&self) -> Option<&JobRecord> {
         match &self.event {
@@ -85,10 +82,10 @@ impl HistoryRecord {
         }
     }
 
-    /// Its one encoding, which the chain is over.
+    /// Returns the canonical encoding, which the hash chain covers.
     ///
     /// # Errors
-    /// When a value in it cannot be encoded, which would also make the state's hash impossible.
+    /// [`CodecError`] if a value cannot be encoded. The state could then not be hashed either.
     pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
         // No size limit here: `emit` shortens a record that turns out to be too large.
         let mut encoded = Vec::new();
@@ -96,16 +93,16 @@ impl HistoryRecord {
         Ok(encoded)
     }
 
-    /// What was encoded.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// When it is no record.
+    /// [`CodecError`] if the bytes are not a history record.
     pub fn decode(encoded: &[u8]) -> Result<Self, CodecError> {
         gantry_wire::decode(encoded)
     }
 }
 
-/// A record that has just left the state, to be kept by whoever applied the entry.
+/// A new history record and its encoding. The caller that applied the entry must store it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Emitted {
     pub record: HistoryRecord,
@@ -113,7 +110,7 @@ pub struct Emitted {
 }
 
 impl ClusterState {
-    /// Row Q36: what has ended goes to the history, what has not stays. Answers which went.
+    /// Moves finished jobs to the history and returns their ids. Skips jobs that are still needed.
     pub(super) fn archive(
         &mut self,
         jobs: &[JobId],
@@ -149,7 +146,7 @@ impl ClusterState {
         }
     }
 
-    /// The jobs that have not ended, and those they depend on: how these ended must be known then.
+    /// Unfinished jobs and their dependencies, whose results must remain available.
     fn needed_jobs(&self) -> BTreeSet<JobId> {
         let unfinished = self.unfinished.iter().filter_map(|id| self.jobs.get(id));
         let depends = unfinished.flat_map(|job| &job.ops).flat_map(|op| &op.input.common.depends);
@@ -179,7 +176,7 @@ impl ClusterState {
             if encoded.len() <= HISTORY_RECORD_BYTES_MAX {
                 break;
             }
-            // Nothing else is ever large.
+            // Only jobs can be this large.
             let HistoryEvent::Job { job, cut } = &mut record.event else { break };
             shorten(job);
             *cut = true;

@@ -1,9 +1,9 @@
-//! Who is to hold the log, and the next thing to do about it (rows P30–P33, Q20; design.md 6).
+//! Decides which nodes are Raft members, and plans the next membership change (design.md 6).
 //!
-//! The configuration says which nodes are candidates; the log's own membership says who holds it
-//! and who votes. The leader compares the two every second and does one thing at a time, so that
-//! every state in between is one that a crash may leave behind. Deliberately absent: asking nodes
-//! and changing the membership, which the master does.
+//! The configuration says which nodes are master candidates; the Raft membership says which nodes
+//! replicate the log and which of them vote. The leader compares the two every second and makes one
+//! change at a time, so a crash can safely leave any intermediate state behind. The master polls
+//! the nodes and carries out the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,73 +13,70 @@ use gantry_model::messages::LogHeld;
 
 use super::ClusterState;
 
-/// Most voters. Five survive the loss of two at once, and each one more makes every commit wait for
-/// a larger majority; candidates beyond them hold the log without a vote and take the place of a
-/// voter that is taken out.
+/// Maximum number of voters. Five tolerate two simultaneous failures; more would make every commit
+/// wait for a larger majority. Further candidates are learners and replace voters that are removed.
 pub const VOTERS_MAX: usize = 5;
 
-/// How many of these nodes vote: an odd number. With an even one, the cluster survives no further
-/// loss, and every commit waits for one more.
+/// How many of `n_eligible` nodes vote: always an odd number. An even number would tolerate no more
+/// failures, but every commit would wait for one more node.
 #[must_use]
 pub fn n_voters(n_able: usize) -> usize {
     let most = n_able.min(VOTERS_MAX);
     if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
 }
 
-/// The log's membership.
+/// The Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Whose votes count.
+    /// Members that vote.
     pub voters: BTreeSet<NodeUuid>,
-    /// Who holds it besides.
+    /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<NodeUuid>,
-    /// Two sets of voters count, because a change was begun and not ended: `voters` has both.
+    /// Whether a joint consensus is in progress. `voters` is then the union of both voter sets.
     pub is_joint: bool,
-    /// Those to which the leader has no connection.
+    /// Members to which the leader has no connection.
     pub silent: BTreeSet<NodeUuid>,
 }
 
 impl Membership {
-    /// Whether a node gets the log, with a vote or without.
+    /// Whether a node is a voter or a learner.
     #[must_use]
     pub fn has(&self, node: &NodeUuid) -> bool {
         self.voters.contains(node) || self.learners.contains(node)
     }
 }
 
-/// What is wanted of the holders for the moment, whatever the flags of nodes say.
+/// Temporary requests that take precedence over the nodes' role flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HolderRequests {
-    /// These are about to leave the cluster.
+    /// Nodes that are about to leave the cluster.
     pub leaving: BTreeSet<NodeUuid>,
-    /// This candidate is to lead.
+    /// The candidate that should become the leader.
     pub next: Option<NodeUuid>,
 }
 
-/// What is to be done next.
+/// The next membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HolderStep {
-    /// The log is sent to a node that waits for it.
+    /// Add a node that is ready for the log as a learner.
     Add(NodeUuid),
-    /// These vote from now on; others that did hold the log without a vote.
+    /// Make these nodes the voters. Other former voters become learners.
     Vote(BTreeSet<NodeUuid>),
-    /// The log is sent to a node no more; it is then told to put it away, and the cluster key
-    /// changes.
+    /// Remove a learner. It is then told to discard its log, and the cluster key is rotated.
     Remove(NodeUuid),
-    /// A voter leads from now on. It is the last thing that this leader does.
+    /// Transfer leadership to a voter. This is the current leader's last action.
     HandOver(NodeUuid),
 }
 
 impl ClusterState {
-    /// Whether a node is to hold the log: a candidate or a witness that is in use and does not
-    /// leave.
+    /// Whether a node should be a Raft member: an active candidate or witness that is not leaving.
     #[must_use]
     pub fn is_to_hold(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
         let known = self.nodes.get(&node);
         known.is_some_and(|node| node.is_to_hold_log()) && !requests.leaving.contains(&node)
     }
 
-    /// Whether a node may be the master: a candidate that is in use and does not leave.
+    /// Whether a node may be the master: an active candidate that is not leaving.
     #[must_use]
     pub fn may_lead(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
         let known = self.nodes.get(&node);
@@ -93,7 +90,7 @@ impl ClusterState {
         self.nodes.get(node).is_some_and(|node| node.is_witness())
     }
 
-    /// Which nodes are to hold the log: those of [`Self::is_to_hold`], and whoever leads.
+    /// The desired Raft members: the leader and all nodes that satisfy [`Self::is_to_hold`].
     #[must_use]
     pub fn wanted_holders(
         &self,
@@ -104,10 +101,10 @@ impl ClusterState {
         holders.chain([leader]).collect()
     }
 
-    /// The next step towards that; `None` when nothing can be done at present.
+    /// The next change towards the desired membership; `None` if none is needed or possible now.
     ///
-    /// `said` has what nodes have said of themselves lately, the leader among them; another that is
-    /// not in it cannot be asked.
+    /// `reports` holds the recent status of each node, including the leader. A node without an
+    /// entry is unreachable.
     #[must_use]
     pub fn next_holder_step(
         &self,
@@ -133,7 +130,8 @@ impl ClusterState {
         self.heir((leader, next), requests, &voters, said).map(HolderStep::HandOver)
     }
 
-    /// If the leader has lost the cluster key: a node that has it, leads next and sends it back.
+    /// If the leader has lost the cluster key, finds a member that has it. That member becomes the
+    /// leader and sends the key back.
     fn keeper_of_the_key(
         &self,
         leader: NodeUuid,
@@ -148,8 +146,8 @@ impl ClusterState {
         others.find(|node| membership.has(node) && self.may_lead(*node, requests))
     }
 
-    /// Which voter is to lead in place of the present leader, if another is: the one that is
-    /// wished for, or, where the leader has ceased to be a candidate, the first that answers.
+    /// The voter that should replace the leader, if any: the requested node or, if the leader is no
+    /// longer a candidate, the first voter that responds.
     fn heir(
         &self,
         (leader, next): (NodeUuid, Option<NodeUuid>),
@@ -166,10 +164,12 @@ impl ClusterState {
         voters.iter().filter(answers).find(|node| !stays && fits(node)).copied()
     }
 
-    /// As many as [`n_voters`] says. The leader stays. The node groups take turns, because a group
-    /// is often a rack or a site; within that order, who votes already comes first, so that votes
-    /// do not wander. Only one witness counts, as the last of its group. Who is to lead next votes,
-    /// for that moment also as one too many.
+    /// Selects [`n_voters`] voters, always including the leader.
+    ///
+    /// Votes go round-robin to the node groups, because a group is often a rack or a site. Within a
+    /// group, current voters come first, which keeps the set stable. Only one witness is eligible,
+    /// and it comes last in its group. The next leader also votes, even if that temporarily makes
+    /// the number even.
     fn wanted_voters(
         &self,
         (leader, next): (NodeUuid, Option<NodeUuid>),
@@ -179,7 +179,7 @@ impl ClusterState {
     ) -> BTreeSet<NodeUuid> {
         let present = self.trust.key_generation;
         let votes = |node: &NodeUuid| membership.voters.contains(node) && wanted.contains(node);
-        // A leader without the cluster key could certify nobody; a witness does not get it.
+        // A leader without the cluster key could not issue certificates. Witnesses never get it.
         let may_vote = |node: &NodeUuid| {
             let is_ready = |said: &LogHeld| self.is_witness(node) || said.key >= Some(present);
             membership.learners.contains(node)
@@ -204,7 +204,7 @@ impl ClusterState {
         let n_voters = n_voters(ranked.len());
         let is_silent = |node: &_| membership.silent.contains(node);
         let n_silent = ranked[..n_voters].iter().filter(|node| is_silent(node)).count();
-        // A majority that answers counts for more than a fair one.
+        // A reachable majority matters more than an even spread over the groups.
         if 2 * n_silent > n_voters {
             ranked.sort_by_key(is_silent);
         }

@@ -1,4 +1,4 @@
-//! The cluster's images, and which nodes have a copy.
+//! The cluster's disk images, and which nodes have a copy of each.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ impl ClusterState {
         self.cluster.as_ref().map_or(&[], |cluster| &cluster.images)
     }
 
-    /// Whether an image of this name can be added.
+    /// Checks that an image with this name can be added.
     ///
     /// # Errors
-    /// When the name is taken, or there are too many.
+    /// `AlreadyExists` if the name is taken; `WrongState` if there are [`IMAGES_MAX`] images.
     pub fn check_new_image(&self, name: &ImageName) -> Result<(), Fault> {
         if self.images().iter().any(|image| image.name == *name) {
             let text = format!("image {name} already exists; choose another name, or remove it");
@@ -55,7 +55,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// An image stays listed without copies, so that its loss can be seen.
+    /// Forgets a node's image copies. An image without copies stays listed, so the loss is visible.
     pub(super) fn forget_copies(&mut self, node: NodeUuid) {
         for image in self.cluster.iter_mut().flat_map(|it| &mut Arc::make_mut(it).images) {
             image.nodes.remove(&node);

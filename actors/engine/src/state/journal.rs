@@ -1,4 +1,4 @@
-//! Applying what has become of a job.
+//! Applies job entries, which record the progress of a job.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::touch::canceled;
 use super::{ClusterState, JobEntry, JobFact};
 
 impl ClusterState {
-    /// Applies an entry of a job: all facts, or none.
+    /// Applies all facts of a job entry, or none of them.
     pub(super) fn journal(&mut self, entry: &JobEntry, at: Timestamp) -> Result<(), Fault> {
         let Some(job) = self.jobs.get(&entry.job) else {
             let text = format!("job {} does not exist", entry.job);
@@ -138,7 +138,8 @@ impl ClusterState {
         })
     }
 
-    /// Makes the jobs from `first` on the follow-ups of an opcode (Q9).
+    /// Makes the jobs from `first` on follow-ups of an opcode. They become its result and inherit
+    /// its priority, debug level, comment and reason trail.
     fn adopt(&mut self, entry: &JobEntry, op_idx: u32, first: JobId) -> Result<(), Fault> {
         let ids = (first.0..=self.last_job.0).map(JobId);
         let mut parent = None;
@@ -201,8 +202,8 @@ impl ClusterState {
     }
 }
 
-/// The result of an opcode, with the numbers of the jobs that it has submitted. A null is left
-/// out, because it is lost in the encoding of the log and of snapshots.
+/// Adds the ids of an opcode's follow-up jobs to its result. A null result becomes `None`, because
+/// the encoding of the log and of snapshots cannot tell the two apart.
 fn with_follow_ups(submitted: Option<Value>, result: Option<Value>) -> Option<Value> {
     match (submitted, result.filter(|result| !result.is_null())) {
         (Some(Value::Object(submitted)), Some(Value::Object(mut result))) => {

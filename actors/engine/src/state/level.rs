@@ -1,16 +1,16 @@
-//! The level of the state: which rules and variants may appear in the log.
+//! The state level, which controls the rules and variants that may appear in the log.
 //!
-//! It is in the state, so every replica has the same one at the same entry. It begins at what the
-//! first program knew ([`InitCluster::level`]) and rises by [`Command::RaiseLevel`], one at a time,
-//! never down. [`Command::level`] says from which level on a command may appear. The store refuses
-//! to propose what does not belong to the level, apply refuses it again, and [`next`] decides
-//! whether the level may rise.
+//! The level is part of the state, so all replicas have the same level at the same entry. It starts
+//! at the level of the program that created the cluster ([`InitCluster::level`]), and
+//! [`Command::RaiseLevel`] increases it by one. It never decreases. [`Command::level`] is the
+//! lowest level that permits a command. The store checks this before it proposes the command, and
+//! `apply` checks it again. [`next`] decides whether the level may rise.
 //!
 //! Nothing has been released yet, so everything belongs to level 1, and only the test-only next
 //! version has more.
 //!
-//! Deliberately absent: who asks the holders of the log what they know (the master), and what
-//! becomes of a replica that meets a level above its own (the store stops it).
+//! The master asks the Raft members which levels they support. The store stops a replica that
+//! encounters a level it does not support.
 //!
 //! [`InitCluster::level`]: super::InitCluster::level
 
@@ -22,27 +22,27 @@ use gantry_model::levels::{LEVEL_FIRST, Levels};
 
 use super::{Applied, ClusterState, Command};
 
-/// The newest level of rules and variants that this program knows. After a release it rises with
-/// the first change that a released program would not understand.
+/// The newest level that this program supports. After a release, increase it with the first change
+/// that the released program would not understand.
 pub const STATE_LEVEL: u32 = 1;
 
 /// The oldest level that this program can still apply. It rises when the rules of a level are
 /// removed from the program: a cluster that is still at that level has to be upgraded in two steps.
 pub const STATE_LEVEL_LOWEST: u32 = 1;
 
-/// The levels that this program knows.
+/// The levels that this program supports.
 pub const STATE_LEVELS: Levels = Levels { lowest: STATE_LEVEL_LOWEST, newest: STATE_LEVEL };
 
-/// The level that the test-only next version knows beyond [`STATE_LEVEL`]. What belongs to it is
-/// compiled in with it and still unknown to every store that is not opened with [`NEXT_LEVELS`].
+/// The extra level of the test-only next version. Its code is compiled in with the feature, but
+/// only a store that is opened with [`NEXT_LEVELS`] accepts it.
 #[cfg(feature = "next-version")]
 pub const NEXT_LEVEL: u32 = STATE_LEVEL + 1;
 
-/// The levels that the test-only next version knows.
+/// The levels that the test-only next version supports.
 #[cfg(feature = "next-version")]
 pub const NEXT_LEVELS: Levels = Levels { lowest: STATE_LEVEL_LOWEST, newest: NEXT_LEVEL };
 
-/// Something does not belong to the level that the state is at.
+/// An operation requires a higher state level than the cluster has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{what} requires state level {needs}, but the cluster is at {level}. The level rises \
@@ -51,9 +51,9 @@ pub const NEXT_LEVELS: Levels = Levels { lowest: STATE_LEVEL_LOWEST, newest: NEX
 )]
 pub struct NotPermitted {
     pub what: &'static str,
-    /// From which level on it may appear.
+    /// The lowest level that permits the operation.
     pub needs: u32,
-    /// Where the state is.
+    /// The cluster's current level.
     pub level: u32,
 }
 
@@ -64,7 +64,7 @@ impl From<NotPermitted> for Fault {
 }
 
 impl Command {
-    /// What it is called where it is refused.
+    /// A description of the command for error messages.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -86,9 +86,8 @@ impl Command {
         }
     }
 
-    /// From which level on it may appear in the log: the highest of its own and of what it carries.
-    /// Raising the level belongs to every level, because only a leader that knows the next one
-    /// proposes it.
+    /// The lowest level that permits this command and all opcodes in it. `RaiseLevel` is permitted
+    /// at every level, because only a leader that supports the next level proposes it.
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
@@ -104,14 +103,14 @@ impl Command {
 }
 
 impl ClusterState {
-    /// Whether a command belongs to the present level. Proposers ask before they propose, apply
-    /// asks again.
+    /// Checks that the current level permits a command. This runs before the command is proposed,
+    /// and again when it is applied.
     ///
     /// # Errors
-    /// When it belongs to a later one.
+    /// [`NotPermitted`] if the command requires a higher level.
     pub fn check_level(&self, command: &Command) -> Result<(), NotPermitted> {
         let needs = command.level();
-        // Before the first entry there is no level yet, and no command of a later one either.
+        // Before the first entry the level is 0, which counts as the first level.
         let level = self.level.max(LEVEL_FIRST);
         if needs > level {
             return Err(NotPermitted { what: command.kind(), needs, level });
@@ -119,7 +118,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// One at a time: who proposes has asked for the level that follows the present one.
+    /// Raises the level by exactly one: the proposer has only checked support for the next level.
     pub(super) fn raise_level(&mut self, to: u32) -> Result<Applied, Fault> {
         if self.cluster.is_none() {
             return Err(Fault::new(FaultCode::WrongState, "there is no cluster"));
@@ -133,27 +132,27 @@ impl ClusterState {
     }
 }
 
-/// What to do about the level.
+/// Whether the state level can rise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LevelDecision {
-    /// Everybody knows the next one: propose to raise it.
+    /// All members support the next level, so the master should propose it.
     Raise {
-        /// The level that follows the present one.
+        /// The level that follows the current one.
         to: u32,
     },
-    /// Somebody knows a later one, and these do not, or did not say.
+    /// Some member supports a newer level, but others do not or did not respond.
     Held {
-        /// The newest that somebody knows.
+        /// The newest level that any member supports.
         newest: u32,
-        /// Who holds it back.
+        /// The members that prevent the upgrade.
         by: Vec<NodeUuid>,
     },
-    /// Nobody who has answered knows a later one.
+    /// No member that responded supports a newer level.
     Newest,
 }
 
-/// Decides whether the level may rise. `known` has every member that holds the log, voter or not,
-/// and what its program said just now that it knows; nothing of one that did not answer.
+/// Decides whether the level may rise. `supported` maps every Raft member, voter or learner, to the
+/// levels that it has just reported, or to `None` if it did not respond.
 #[must_use]
 pub fn next(level: u32, known: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelDecision {
     let newest = known.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);

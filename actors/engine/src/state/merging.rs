@@ -1,4 +1,4 @@
-//! The end of a cluster that is merged into another one (row C258).
+//! Ends a cluster that is being merged into another cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use super::ClusterState;
 use super::config::refuse;
 
 impl ClusterState {
-    /// Whether it is taking over another cluster. Two that did this to each other would both end.
+    /// Whether this cluster is absorbing another one. Two clusters that absorbed each other would
+    /// both end.
     #[must_use]
     pub fn is_merging(&self) -> bool {
         let own = self.cluster.iter().flat_map(|it| &it.tags);

@@ -1,13 +1,13 @@
-//! The replicated state machine: what every entry of the log means.
+//! The replicated state machine, which defines the effect of every log entry.
 //!
 //! [`ClusterState::apply`] is the only way the state changes. It checks preconditions and sets
-//! values; it computes nothing that depends on when or where it runs. Time comes from the entry.
-//! Every replica that applies the same entries has an equal state, and [`ClusterState::hash`] says
-//! so. A clone is cheap (shared structure): it is what a snapshot, a query and a check work on.
+//! values, and never depends on when or where it runs: the time comes from the entry. Replicas that
+//! apply the same entries have equal states, which [`ClusterState::hash`] verifies. Clones share
+//! structure and are cheap, so snapshots, queries and checks each work on a clone.
 //!
-//! Who may call it: the store, for committed entries, in log order. Deliberately absent: deciding
-//! what to propose (logical units and the job machine do), and everything volatile (lock queues,
-//! waiting jobs, the picture of the nodes).
+//! Only the store calls `apply`, for committed entries, in log order. Logical units and the job
+//! machine decide what to propose. Volatile data (lock queues, waiting jobs, the observed state of
+//! the nodes) is kept elsewhere.
 
 mod apply;
 mod command;
@@ -84,21 +84,20 @@ pub use watcher::{ATTEMPTS_MAX, WATCHER, Watcher, WatcherEffect};
 
 pub use self::networks::NO_NETWORK;
 
-/// Most unfinished jobs (row Q27). Each holds an actor and a record of a few KiB; lower would
-/// refuse what scripts submit at once for a large cluster, higher lets a runaway script fill
-/// memory.
+/// Maximum number of unfinished jobs. Each takes an actor and a record of a few KiB. The limit fits
+/// what scripts submit at once on a large cluster, but keeps a runaway script from filling memory.
 pub const UNFINISHED_JOBS_MAX: usize = 5_000;
 
-/// Most finished jobs kept in the state; the oldest are archived first. Ganeti's queue holds 5,000
-/// before it must be archived. Lower and lists miss last night's jobs; higher and snapshots grow.
+/// Maximum number of finished jobs in the state; the oldest are archived first. Ganeti's queue also
+/// holds 5,000. With fewer, job lists would miss last night's jobs; with more, snapshots grow.
 pub const FINISHED_JOBS_MAX: usize = 5_000;
 
-/// Most opcodes in one job, and jobs in one submission: what a frame can carry and one entry of the
-/// log should. Scripts that create a whole cluster's instances submit about 1,000.
+/// Maximum number of opcodes in a job, and of jobs in a submission, so that they fit into one frame
+/// and one log entry. Scripts that create all instances of a cluster submit about 1,000.
 pub const BATCH_MAX: usize = 5_000;
 
-/// Most answered submissions remembered for repetition. A client repeats within seconds; at 3,000
-/// jobs per second submitted one by one this still covers several.
+/// Maximum number of submissions remembered to deduplicate retries. Clients retry within seconds,
+/// and this covers several seconds even at 3,000 submissions per second.
 pub const REQUESTS_MAX: usize = 20_000;
 
 /// Everything that the master candidates agree on.
@@ -109,15 +108,15 @@ pub struct ClusterState {
     pub level: u32,
     /// Log index of the last applied entry.
     pub revision: Revision,
-    /// Log index of the last takeover.
+    /// The current master term: the log index of the last takeover.
     pub reign: ReignId,
-    /// The node that took over.
+    /// The node that last took over as master.
     pub master: Option<NodeUuid>,
     /// The cluster; `None` before its first entry.
     pub cluster: Option<Arc<Cluster>>,
-    /// Whether it has been destroyed: nothing is accepted any more.
+    /// Whether the cluster has been destroyed. It then accepts no new jobs or changes.
     pub destroyed: bool,
-    /// The cluster that this one was merged into: nothing is accepted any more.
+    /// The cluster that this one was merged into. Once set, no new jobs or changes are accepted.
     pub successor: Option<Successor>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<GroupUuid, NodeGroup>"))]
     pub groups: OrdMap<GroupUuid, Arc<NodeGroup>>,
@@ -136,73 +135,73 @@ pub struct ClusterState {
     /// changes while jobs hold the instance.
     #[cfg_attr(feature = "schema", schemars(with = "Map<DiskUuid, ReplicaSet>"))]
     pub replicas: OrdMap<DiskUuid, ReplicaSet>,
-    /// Instances by the MAC addresses of their interfaces: no two interfaces have the same.
+    /// Instances by the MAC addresses of their NICs. This index keeps MAC addresses unique.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub macs: OrdMap<String, InstanceUuid>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Network>"))]
     pub networks: OrdMap<NetworkUuid, Arc<Network>>,
-    /// Who uses which address of a network. The instance may still be being created.
+    /// The instance that uses each address of a network. Its creation may still be in progress.
     #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Map<String, InstanceUuid>>"))]
     pub addresses: OrdMap<NetworkUuid, OrdMap<Address, InstanceUuid>>,
-    /// Repositories of backups, with their keys.
+    /// Backup repositories, with their keys.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, Repository>"))]
     pub repositories: OrdMap<RepositoryName, Arc<Repository>>,
-    /// Private defaults of OS parameters. They are not in the cluster, which readers are shown.
+    /// Private defaults of OS parameters. They are not in `cluster`, which readers can see.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, PrivateParams>"))]
     pub os_private: OrdMap<String, PrivateParams>,
-    /// Rules for the queue.
+    /// Job filters.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,
     /// Instances by the ports of their displays and disks.
     #[cfg_attr(feature = "schema", schemars(with = "Map<u16, InstanceUuid>"))]
     pub network_ports: OrdMap<u16, InstanceUuid>,
-    /// What became of the guests of instances; nothing of one that was never seen.
+    /// Recent guest state changes by instance; no entry if the guest was never observed.
     #[cfg_attr(feature = "schema", schemars(with = "Map<InstanceUuid, GuestPast>"))]
     pub guests: OrdMap<InstanceUuid, Arc<GuestPast>>,
     /// Join tokens, by hash of their secret.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, JoinTokenRecord>"))]
     pub tokens: OrdMap<String, Arc<JoinTokenRecord>>,
-    /// Which authorities are believed, and the generation of the cluster key.
+    /// The trusted certificate authorities, and the generation of the cluster key.
     pub trust: Arc<ClusterTrust>,
     /// Secrets, sealed with the cluster key.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, SealedSecret>"))]
     pub secrets: OrdMap<SecretName, Arc<SealedSecret>>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<JobId, JobRecord>"))]
     pub jobs: OrdMap<JobId, Arc<JobRecord>>,
-    /// What only the version after this one knows.
+    /// A field that only the test-only next version knows.
     #[cfg(feature = "next-version")]
     #[serde(default, skip_serializing_if = "is_zero")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub trial: u64,
-    /// Which history this is: 0 from the creation of the cluster on, and another number from each
-    /// recovery on, also of the same state.
+    /// The recovery generation: 0 for a new cluster. Every recovery gets a different number, even
+    /// if it starts from the same state.
     pub generation: u64,
     /// Jobs that have not ended.
     #[cfg_attr(feature = "schema", schemars(with = "Set<JobId>"))]
     pub unfinished: OrdSet<JobId>,
-    /// What has left the state for the history.
+    /// The length and hash of the history.
     pub history: HistoryHead,
-    /// The last job id given.
+    /// The most recently assigned job id.
     pub last_job: JobId,
     /// Locks that jobs hold and have acted under.
     #[cfg_attr(feature = "schema", schemars(with = "Map<JobId, Vec<(LockName, LockMode)>>"))]
     pub locks: OrdMap<JobId, Arc<Vec<(LockName, LockMode)>>>,
-    /// Answered submissions: the ids that a repetition gets again.
+    /// The job ids of recent submissions, so that a retry gets the same answer.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, Vec<JobId>>"))]
     pub requests: OrdMap<RequestId, Arc<Vec<JobId>>>,
-    /// The same in order of arrival, to forget the oldest.
+    /// The keys of `requests` in order of arrival, used to evict the oldest.
     #[cfg_attr(feature = "schema", schemars(with = "Map<Revision, String>"))]
     pub request_order: OrdMap<Revision, RequestId>,
 }
 
 impl ClusterState {
-    /// Whether it was destroyed or merged into another cluster.
+    /// Whether the cluster was destroyed or merged into another cluster.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.destroyed || self.successor.is_some()
     }
 
-    /// What last became of the guest of an instance, if it was ever seen.
+    /// The last state change of an instance's guest, if the guest was ever observed.
     #[must_use]
     pub fn last_transition(&self, instance: InstanceUuid) -> Option<&Transition> {
         self.guests.get(&instance).map(|past| &past.last)
@@ -220,16 +219,16 @@ impl ClusterState {
         self.instance_names.get(name).and_then(|uuid| self.instances.get(uuid))
     }
 
-    /// The lowest job that has not ended: all below it are settled.
+    /// The lowest id of an unfinished job, or the next id. All jobs below it have ended.
     #[must_use]
     pub fn settled_below(&self) -> JobId {
         self.unfinished.get_min().copied().unwrap_or_else(|| self.last_job.next())
     }
 
-    /// A hash that is equal on equal states, whatever way they came to be.
+    /// The SHA-256 hash of the state. Equal states have equal hashes, however they were reached.
     ///
     /// # Errors
-    /// When the state cannot be encoded, which would also make a snapshot impossible.
+    /// [`CodecError`] if the state cannot be encoded. A snapshot would then fail as well.
     pub fn hash(&self) -> Result<[u8; 32], CodecError> {
         let mut hasher = HashWriter(Sha256::new());
         gantry_wire::encode_to(self, &mut hasher)?;

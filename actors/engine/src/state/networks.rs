@@ -1,6 +1,6 @@
-//! Networks in the state: their changes, and which of their addresses are in use.
+//! Networks: changes to them, and the allocation of their addresses.
 //!
-//! The index of addresses is what guarantees that no two interfaces of a network share one (S123).
+//! The address index guarantees that no two NICs in a network have the same address.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::config::refuse;
 use super::{ClusterState, not_known, unknown};
 
 impl ClusterState {
-    /// The network of this name, or with this id.
+    /// Finds a network by UUID or by name.
     ///
     /// # Errors
-    /// When there is none.
+    /// `UnknownEntity` if there is no such network.
     pub fn find_network(&self, typed: &NetworkName) -> Result<&Arc<Network>, Fault> {
         let by_uuid = |uuid: NetworkUuid| self.networks.get(&uuid);
         let by_name = || self.networks.values().find(|network| network.name == *typed);
@@ -95,7 +95,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Addresses that the instance has reserved before are fine.
+    /// Reserves addresses for an instance. Addresses that it already owns are not a conflict.
     pub(super) fn take_addresses(
         &mut self,
         instance: InstanceUuid,
@@ -133,7 +133,8 @@ impl ClusterState {
     }
 }
 
-/// Where an import reserves addresses that belong to no network, until its instance exists.
+/// The pseudo-network in which an import reserves addresses that belong to no real network, until
+/// its instance exists.
 pub const NO_NETWORK: NetworkUuid = NetworkUuid(uuid::Uuid::nil());
 
 fn no_network(uuid: NetworkUuid) -> Fault {

@@ -1,7 +1,8 @@
-//! Earlier configurations. Each entry that changes objects leaves their old values in the history,
-//! so any earlier configuration follows from the present one by undoing entries, newest first.
+//! Reconstructs earlier configurations from the history.
 //!
-//! Deliberately absent: jobs, locks, filters, tokens and secrets.
+//! Each entry that changes objects writes their old values to the history. Undoing these records,
+//! newest first, yields any earlier configuration. Jobs, locks, filters, tokens and secrets are not
+//! recorded.
 
 use std::sync::Arc;
 
@@ -15,19 +16,19 @@ use serde::{Deserialize, Serialize};
 
 use super::ClusterState;
 
-/// Most characters that are kept of a text in a reason trail. The job has all of it; higher would
-/// repeat a long text with each of the job's changes.
+/// Maximum number of characters kept from a text in the reason trail. The text is repeated in every
+/// change that the job makes, and the job itself has the full text.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// Objects as they were; `None` for one that did not exist.
+/// The previous values of objects; `None` for an object that did not exist.
 pub(super) type Old<K, T> = Vec<(K, Option<Arc<T>>)>;
 
-/// What one entry of the log has replaced.
+/// The old values that one log entry replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Change {
     pub author: Author,
-    /// The master before, if another node took over.
+    /// The previous master, if another node took over.
     pub master: Option<NodeUuid>,
     pub cluster: Option<Arc<Cluster>>,
     pub groups: Old<GroupUuid, NodeGroup>,
@@ -37,8 +38,8 @@ pub struct Change {
 }
 
 impl ClusterState {
-    /// What is different from `before`; `None` if no object is. Both states share all that is
-    /// unchanged, so the time does not depend on the size of the cluster.
+    /// The old values of the objects that differ from `before`; `None` if none does. The two states
+    /// share unchanged data, so the cost does not depend on the size of the cluster.
     pub(super) fn change_since(&self, before: &Self, job: Option<JobId>) -> Option<Change> {
         let change = Change {
             author: Author::default(),
@@ -55,7 +56,7 @@ impl ClusterState {
         })
     }
 
-    /// Takes the last change back. The result can be shown, but must never be applied to.
+    /// Reverts the most recent change. The result is for display only: never apply entries to it.
     pub fn undo(&mut self, change: &Change) {
         self.master = change.master.or(self.master);
         self.cluster = change.cluster.clone().or(self.cluster.take());
@@ -83,7 +84,7 @@ impl ClusterState {
     }
 }
 
-/// Who submitted a job, and its present opcode.
+/// The submitter of a job, with the summary and reason of its current opcode.
 #[must_use]
 pub fn author_of(job: &JobRecord) -> Author {
     let op = job.ops.iter().find(|op| op.end.is_none()).or(job.ops.last());

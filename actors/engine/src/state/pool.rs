@@ -1,7 +1,7 @@
-//! The candidate pool: how many nodes should hold the log, and which are promoted (rows P31, P32).
+//! The master candidate pool: its target size, and which nodes to promote.
 //!
-//! Pure. Who may call it: logical units that change nodes. What becomes of the flags is in
-//! [`super::holders`].
+//! Logical units that change nodes call these pure functions. [`super::holders`] turns the
+//! resulting flags into Raft membership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use gantry_model::ids::NodeUuid;
 
 use super::ClusterState;
 
-/// How full the pool is.
+/// The current and the desired number of master candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolStanding {
     /// How many candidates there are.
     pub now: usize,
-    /// How many there should be: so many as the cluster wants, or as can be candidates.
+    /// The configured pool size, or the number of eligible nodes if that is lower.
     pub wanted: usize,
 }
 
 impl ClusterState {
-    /// How full the pool is without some nodes.
+    /// The status of the pool if the nodes in `except` are left out.
     #[must_use]
     pub fn pool_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStanding {
         let others = || self.nodes.values().filter(|node| !except.contains(&node.uuid));
@@ -30,14 +30,14 @@ impl ClusterState {
         PoolStanding { now, wanted: able.min(self.pool_size()) }
     }
 
-    /// Whether a node that can be a candidate is one more that is needed.
+    /// Whether there are fewer candidates than the configured pool size.
     #[must_use]
     pub fn pool_has_room(&self) -> bool {
         self.pool_without(&BTreeSet::new()).now < self.pool_size()
     }
 
-    /// Who becomes a candidate when some are none any more, in the order of their names, and when
-    /// the pool is to have this size. Nobody ceases to be one.
+    /// The nodes to promote, in name order, so that the pool reaches `size` without the nodes in
+    /// `except`. No node is ever demoted.
     #[must_use]
     pub fn promotions(&self, size: u32, except: &BTreeSet<NodeUuid>) -> Vec<Arc<Node>> {
         let stay = self.pool_without(except).now;
@@ -49,7 +49,7 @@ impl ClusterState {
         by_name.filter(able).take(missing).cloned().collect()
     }
 
-    /// How many candidates the cluster wants.
+    /// The configured number of candidates.
     fn pool_size(&self) -> usize {
         let size = self.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
         usize::try_from(size).unwrap_or(usize::MAX)

@@ -1,9 +1,10 @@
-//! Which instances get a job that reconnects their replicas (rows S176, V65).
+//! Decides which instances need a job that reconnects their replicas.
 //!
-//! A replica does not start by itself after its node has booted. And one that is cut off cannot
-//! know that the guest writes on; the same job tells it.
+//! A replica does not start automatically after its node boots. A disconnected replica also cannot
+//! know that the guest keeps writing; the same job tells it.
 //!
-//! Pure; asked after every look at the picture. A new master begins anew: one job more is harmless.
+//! This pure logic runs after every check of the observed state. A new master starts with no
+//! memory of earlier jobs, because an extra job is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +16,12 @@ use gantry_model::units::{Millis, Timestamp};
 use super::ClusterState;
 use super::watcher::{PRIORITY, STARTS_MAX, WATCHER, busy};
 
-/// The pause after the first job, which doubles up to the longest. Lower fills the list of jobs
-/// during a long outage; DRBD itself reconnects as soon as the network is back.
+/// The delay after the first job; it doubles up to the maximum. A shorter delay would fill the job
+/// list during a long outage, and DRBD itself reconnects as soon as the network is back.
 const PAUSE_FIRST: Millis = Millis(60_000);
 const PAUSE_LONGEST: Millis = Millis(3_600_000);
 
-/// For each instance that is cut off, its last job and the pause after it.
+/// For each disconnected instance, the time of its last job and the delay until the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reconnecting(BTreeMap<InstanceUuid, (Timestamp, Millis)>);
 

@@ -1,15 +1,14 @@
-//! A state that begins a new log without the end of its old one.
+//! Disaster recovery: starts a new log from a state that may lack the end of the old log.
 //!
-//! When all other holders of a log are gone, the last one may lack entries that they had
-//! acknowledged, and nodes may have been told things that stand in none of the entries that are
-//! left. So whatever a number was given to then must not be met again: jobs, placements of jobs and
-//! starts of guests go on far above the last one that is known. The same state may also go on in
-//! several places at several times, as after the import of an old copy. So these numbers follow
-//! from the time: no two histories share them. Where the log itself goes on is the business of the
-//! store.
+//! When all other Raft members are lost, the survivor may lack entries that they had acknowledged,
+//! and nodes may have acted on those entries. Job ids, job attempts and run epochs from the lost
+//! entries must not be reused, so they continue far above the last known values. The same state may
+//! also be recovered more than once, for example by importing an old copy. The new numbers are
+//! therefore derived from the current time, so that no two generations share them. The store
+//! chooses the first index of the new log.
 //!
-//! This is no entry: whoever holds the new log begins with a snapshot of it. Used by the store for
-//! a log that nobody has open, and by nobody else.
+//! A recovery is not a log entry: the new log starts with a snapshot of the recovered state. Only
+//! the store uses this module, and only while the log is closed.
 
 use std::sync::Arc;
 
@@ -20,34 +19,36 @@ use gantry_model::units::{Millis, Timestamp};
 
 use super::{ClusterState, STATE_LEVEL};
 
-/// How many numbers are left out at least, whatever the clock says. Lower could meet those of a
-/// busy week that the last holder has missed; higher makes numbers of jobs long for people.
+/// The minimum gap in the numbering after a recovery, regardless of the clock. It covers a busy
+/// week that the survivor may have missed. A larger gap would make job ids unwieldy.
 pub const NUMBERS_SKIPPED: u64 = 1_000_000;
 
-/// Numbers of jobs for each second. A cluster that submits more over a long time could meet those
-/// of another history; higher makes numbers of jobs long for people.
+/// Job ids set aside per second. A cluster that sustains a higher rate could collide with the ids
+/// of another generation. A higher value would make job ids unwieldy.
 const JOBS_PER_SECOND: u64 = 16;
 
-/// The year 2020, in seconds since 1970: from then on the time of a recovery is counted.
+/// The start of 2020 in Unix time. Recovery generations count seconds from here.
 const YEAR_2020: u64 = 1_577_836_800;
 
-/// How long the watcher starts nothing: until somebody has looked where instances run, and says so.
-/// This state may be older than the last moves, and an instance must not run twice.
+/// How long the watcher is paused after a recovery: in effect, until an administrator has checked
+/// where instances run and resumes it. The state may predate the last moves, and an instance must
+/// not run twice.
 const UNTIL_CONTINUED: Millis = Millis(366 * 24 * 3600 * 1000);
 
-/// Which generation of histories begins now, after another: the time in seconds.
+/// The recovery generation after `former`: the seconds since 2020, but well above `former`.
 #[must_use]
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     now.seconds().saturating_sub(YEAR_2020).max(former + NUMBERS_SKIPPED)
 }
 
 impl ClusterState {
-    /// The state with which `node` begins a new log, alone, at `revision`: the other candidates are
-    /// none any more, because they hold another log. `at` is the present time. `address` is where
-    /// the node listens, if that has changed.
+    /// Returns the state with which `node` starts a new log at `revision`, as its only member.
+    ///
+    /// The other candidates are demoted, because they have the old log. `at` is the current time.
+    /// `address` is the node's listen address, if it has changed.
     ///
     /// # Errors
-    /// When there is no cluster, or the node is none of it.
+    /// `WrongState` if the cluster is missing or destroyed; `UnknownEntity` if `node` is not in it.
     pub fn begun_anew(
         mut self,
         node: NodeUuid,
@@ -61,10 +62,10 @@ impl ClusterState {
             let text = format!("node {node} is not in the cluster");
             return Err(Fault::new(FaultCode::UnknownEntity, text));
         }
-        // Nobody else holds the new log, and this program knows its own level.
+        // This node is the only member of the new log, so its program decides the level.
         self.level = self.level.max(STATE_LEVEL);
         self.revision = revision;
-        // The way back from a merge whose new cluster was lost before it had added anything.
+        // This undoes a merge whose target cluster was lost before it had imported anything.
         self.successor = None;
         self.master = Some(node);
         self.generation = next_generation(self.generation, at);
@@ -91,7 +92,7 @@ impl ClusterState {
                 (false, role) => role,
             };
             let address = address.clone().filter(|new| is_this && *new != member.address);
-            // It held the old log, too, and is added again.
+            // A witness has the old log, too, so it must be added again.
             let was_witness = member.witness.then_some(false);
             if role == member.role() && address.is_none() && was_witness.is_none() {
                 continue;
@@ -113,7 +114,7 @@ impl ClusterState {
         Ok(self)
     }
 
-    /// Instances may have run anywhere since this state was saved.
+    /// Records that every instance may have run on any node since this state was saved.
     fn doubt_instances(&mut self) {
         let hosts: Vec<NodeUuid> =
             self.nodes.values().filter(|node| node.vm_capable).map(|node| node.uuid).collect();
@@ -140,8 +141,8 @@ impl ClusterState {
         }
     }
 
-    /// The epoch of the next start of an instance. After a recovery it is above all that may have
-    /// been given before; a guest that runs keeps the one that it has.
+    /// The run epoch for the next start of an instance. After a recovery it is higher than any
+    /// epoch that the lost entries may have assigned. A running guest keeps its epoch.
     #[must_use]
     pub fn next_epoch(&self, instance: &Instance) -> RunEpoch {
         instance.last_epoch().next().max(RunEpoch(self.generation))
@@ -237,7 +238,7 @@ mod tests {
         let recovered = begun(copy.clone(), at(0));
         let imported = begun(copy, at(1));
         assert!(imported.generation > recovered.generation);
-        // Whatever the first has given in that hour.
+        // This leaves room for the ids that the first generation assigned in that hour.
         assert!(imported.last_job.0 - recovered.last_job.0 >= HOUR);
         let guest = instance(1);
         assert!(imported.next_epoch(&guest).0 - recovered.next_epoch(&guest).0 >= HOUR);

@@ -1,4 +1,4 @@
-//! Keeps a [`ReplicaSet`] for each mirrored disk, and explains its refusals.
+//! Maintains a [`ReplicaSet`] for each mirrored disk, and turns its rejections into faults.
 
 use gantry_model::config::Instance;
 use gantry_model::config::replicas::{
@@ -12,8 +12,8 @@ use gantry_model::units::Timestamp;
 use super::{ClusterState, not_known};
 
 impl ClusterState {
-    /// Whether primary replicas must ask before they write alone. An automatic failover relies on
-    /// that.
+    /// Whether a primary replica needs the master's permission to write without its peer. Automatic
+    /// failover relies on this.
     #[must_use]
     pub fn wants_replica_fencing(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover)
@@ -25,7 +25,7 @@ impl ClusterState {
         self.replicas.get(&disk)?.stale_on(node)
     }
 
-    /// Says what a replica lacks, and since when.
+    /// Describes which writes a replica has missed, and since when.
     #[must_use]
     pub fn describe_stale(&self, stale: StaleReplica) -> String {
         let node = self.name_of_node(stale.node);
@@ -40,7 +40,7 @@ impl ClusterState {
         format!("the replica on node {node} {lack} since {since}")
     }
 
-    /// A rejection for the operator, with the ways out.
+    /// Converts a rejection into a fault that tells the operator how to proceed.
     #[must_use]
     pub fn replica_fault(&self, set: &ReplicaSet, rejection: Rejection) -> Fault {
         let stale = match rejection {
@@ -100,7 +100,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Runs after all changes of an entry: between two of them, a disk may belong to nobody.
+    /// Updates the replica sets for one delta. This runs after all deltas of an entry, because a
+    /// disk may belong to no instance between two of them.
     pub(super) fn track_replicas(&mut self, before: &Self, delta: &ConfigDelta, at: Timestamp) {
         let (uuid, is_new_run) = match delta {
             ConfigDelta::InstanceAdd(instance) => (instance.uuid, true),

@@ -1,9 +1,8 @@
-//! What the state keeps for replicated disks: their ports, and the addresses and parameters in
-//! their links.
+//! Replicated disks: their ports, and the addresses and parameters of their replication links.
 //!
-//! A node gets a complete [`Volume`](gantry_model::config::Volume) from the instance alone. So the
-//! link of a disk has copies of what belongs to nodes, groups and the cluster, and applying an
-//! entry refreshes them, like an index.
+//! A node derives a complete [`Volume`](gantry_model::config::Volume) from the instance alone. A
+//! disk's link therefore holds copies of node, group and cluster settings. Applying an entry
+//! refreshes these copies, like an index.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use gantry_model::ids::{InstanceUuid, NodeUuid};
 use super::ClusterState;
 
 impl ClusterState {
-    /// Gives the links of an instance's disks the present addresses and parameters.
+    /// Copies the current addresses and parameters into the links of an instance's disks.
     pub fn relink(&self, instance: &mut Instance) {
         let address = |node: Option<NodeUuid>| {
             let Some(node) = node.and_then(|it| self.nodes.get(&it)) else { return String::new() };
@@ -35,8 +34,8 @@ impl ClusterState {
         }
     }
 
-    /// Refreshes the links that a change may have made stale. Serial numbers stay: a job that
-    /// writes an older link back is corrected here, too.
+    /// Refreshes the links that a change may have made stale, without changing serial numbers. This
+    /// also corrects an outdated link that a job writes back.
     pub(super) fn relink_after(&mut self, delta: &ConfigDelta) {
         let concerned: Vec<&Arc<Instance>> = match delta {
             ConfigDelta::InstanceAdd(new) => Vec::from_iter(self.instances.get(&new.uuid)),
@@ -62,8 +61,8 @@ impl ClusterState {
         self.instances.extend(changed);
     }
 
-    /// Ports that the instance has reserved before are fine. Two jobs that decide at the same time
-    /// may choose the same one; the second is refused.
+    /// Reserves ports for an instance. Ports that it already owns are not a conflict. Two
+    /// concurrent jobs may choose the same port; the second one gets a retryable fault.
     pub(super) fn take_ports(
         &mut self,
         instance: InstanceUuid,

@@ -1,7 +1,7 @@
-//! The cluster's repositories of backups, and their scheduled rounds.
+//! Backup repositories and their scheduled backup rounds.
 //!
-//! A round backs up each instance once, a few at a time, and then prunes. Only its end is in the
-//! log: a new master learns from the jobs what is left, and at worst repeats a backup.
+//! A round backs up each instance once, a few at a time, and then prunes. Only the end of a round
+//! is logged. A new master works out the remainder from the jobs, and at worst repeats a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use gantry_model::units::Timestamp;
 
 use super::ClusterState;
 
-/// The source in the reason of a scheduled job.
+/// The source in the reason trail of a scheduled job.
 const SCHEDULE: &str = "gantry:backup-schedule";
 
-/// How many scheduled backups run at once, each on another node. Higher takes more of the queue's
-/// places from other jobs.
+/// Maximum number of concurrent scheduled backups, each on a different node. More would take queue
+/// slots from other jobs.
 const RUNNING_MAX: usize = 4;
 
 impl ClusterState {
@@ -59,17 +59,17 @@ impl ClusterState {
     }
 }
 
-/// The rounds that are under way.
+/// Tracks the backup rounds that are in progress.
 #[derive(Default)]
 pub struct Rounds(BTreeMap<RepositoryName, Round>);
 
 struct Round {
     due: Timestamp,
-    /// The instances whose job was seen. Jobs are archived during a long round.
+    /// Instances whose backup job has been seen. A long round may outlive the archival of its jobs.
     served: BTreeSet<InstanceName>,
 }
 
-/// The opcode of a scheduled job, and the time of its round.
+/// If the schedule submitted this job, returns its opcode and the due time of its round.
 fn scheduled(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
     let first = &job.ops.first()?.input;
     let reason = first.common.reason.iter().find(|reason| reason.source == SCHEDULE)?;
@@ -94,8 +94,8 @@ fn is_covered(instance: &Instance, repository: &Repository) -> bool {
 }
 
 impl Rounds {
-    /// The jobs to submit now, and the rounds that have ended. `state` must have all jobs of
-    /// earlier calls that were accepted.
+    /// Returns the jobs to submit now, and the rounds that have ended. `state` must contain all
+    /// accepted jobs from earlier calls.
     pub fn step(
         &mut self,
         state: &ClusterState,
@@ -120,7 +120,7 @@ impl Rounds {
 }
 
 impl Round {
-    /// Returns whether it has ended.
+    /// Adds the next jobs to `jobs`. Returns whether the round has ended.
     fn step(
         &mut self,
         state: &ClusterState,

@@ -1,4 +1,4 @@
-//! Whose a job is, and how many unfinished jobs each may have.
+//! Job submitters and their queue limits.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,17 @@ use gantry_model::opcodes::{NewJob, OpRequest};
 
 use super::{ClusterState, FENCING, UNFINISHED_JOBS_MAX, WATCHER};
 
-/// The room that a full queue keeps for tenants, again for the watcher, and again for fencing. The
-/// watcher submits this many jobs at once.
+/// Extra slots in a full queue. Tenants, the watcher and fencing each get this many more than the
+/// previous class. It is the number of jobs that the watcher may submit at once.
 const RESERVE: usize = super::watcher::STARTS_MAX;
 
-/// According to the reason trail, which only administrators and the gateway can write.
+/// Who submitted a job, according to its reason trail. Only administrators and the gateway can
+/// write the trail.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Submitter {
     /// The automatic failover.
     Fencing,
-    /// What restarts guests and reconnects replicas.
+    /// The watcher, which restarts guests and reconnects replicas.
     Watcher,
     /// A user who may change the cluster. The name is empty for a program such as a schedule.
     Administrator(String),
@@ -26,7 +27,7 @@ pub enum Submitter {
 }
 
 impl Submitter {
-    /// Of the job with this first opcode.
+    /// Determines the submitter from a job's first opcode.
     #[must_use]
     pub fn of(first: Option<&OpRequest>) -> Self {
         let trail = first.map_or(&[][..], |op| &op.common.reason);
@@ -39,7 +40,7 @@ impl Submitter {
         }
     }
 
-    /// The length of the queue from which on its jobs are refused.
+    /// The queue length at which this submitter's jobs are rejected.
     fn queue_limit(&self) -> usize {
         UNFINISHED_JOBS_MAX
             + match self {

@@ -1,4 +1,4 @@
-//! Applying changes of tags.
+//! Applies tag changes.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::ClusterState;
 use super::config::refuse;
 
 impl ClusterState {
-    /// As every change of an object it counts, also when nothing is different afterwards.
+    /// Adds and removes tags. The serial number increases even if the tags stay the same.
     pub(super) fn change_tags(
         &mut self,
         object: Tagged,

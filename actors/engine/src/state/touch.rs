@@ -1,5 +1,4 @@
-//! Applying what people want of a job that exists: that it stops (Q34, Q35), that it becomes more
-//! or less urgent (Q31), or nothing any more.
+//! Job control: canceling, acknowledging and expiring jobs, and changing their priority.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
@@ -11,8 +10,8 @@ use super::apply::end_unfinished_ops;
 use super::{Applied, ClusterState};
 
 impl ClusterState {
-    /// A job that has not begun ends at once. One that has is told: it ends between two opcodes. An
-    /// opcode that is in the log as begun is not canceled any more.
+    /// Cancels a job. A job that has not started ends at once. Otherwise the job is flagged and
+    /// stops before its next opcode: an opcode whose start is in the log is not canceled.
     pub(super) fn cancel(&mut self, id: JobId, at: Timestamp) -> Result<(), Fault> {
         let job = self.unfinished_job(id)?;
         let untouched = job.status() == JobStatus::Queued && job.start.is_none();
@@ -28,7 +27,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Somebody is to be told of these jobs.
+    /// Records that the ids of these jobs are being returned to their client.
     pub(super) fn acknowledge(&mut self, jobs: &[JobId]) -> Applied {
         for id in jobs {
             self.change_job(*id, |job| job.acknowledged = true);
@@ -36,7 +35,7 @@ impl ClusterState {
         Applied::Done
     }
 
-    /// Ends what nobody was told of and has not begun. Gives those.
+    /// Cancels the given jobs that are neither acknowledged nor started, and returns their ids.
     pub(super) fn expire(&mut self, jobs: &[JobId], at: Timestamp) -> Applied {
         let is_due = |id: &&JobId| self.jobs.get(*id).is_some_and(|job| job.is_unanswered());
         let due: Vec<JobId> = jobs.iter().filter(is_due).copied().collect();
@@ -49,7 +48,7 @@ impl ClusterState {
         Applied::Jobs(due)
     }
 
-    /// Only opcodes that are not in the log as begun take it; without one it is refused.
+    /// Changes the priority of a job's queued opcodes. Fails if there are none.
     pub(super) fn change_priority(&mut self, id: JobId, priority: i8) -> Result<(), Fault> {
         let job = self.unfinished_job(id)?;
         if !job.ops.iter().any(|op| op.status == JobStatus::Queued) {
@@ -76,7 +75,7 @@ impl ClusterState {
     }
 }
 
-/// The fault of a job that was asked to stop.
+/// The fault with which a canceled job ends.
 pub(super) fn canceled(id: JobId) -> Fault {
     Fault::new(FaultCode::Canceled, format!("job {id} was canceled"))
 }

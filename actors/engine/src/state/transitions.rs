@@ -1,7 +1,7 @@
-//! Transitions of guests: what nodes said becomes a version of the state, when it is a change.
+//! Records guest state changes from the reports of nodes.
 //!
-//! Deliberately absent: any decision. A logical unit asks the node under its locks, whatever stands
-//! here.
+//! Logical units do not base decisions on these records. They ask the node while they hold their
+//! locks.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use gantry_model::units::Timestamp;
 
 use super::{ClusterState, Emitted, HistoryEvent};
 
-/// Most transitions in one entry. A node with 1,000 guests that fails makes that many at once;
-/// lower makes more entries of it, higher one that holds up those behind it.
+/// Maximum number of transitions in one entry. The failure of a node with 1,000 guests causes this
+/// many at once. A larger entry would delay the entries behind it.
 pub const TRANSITIONS_MAX: usize = 1_000;
 
 impl ClusterState {
-    /// What this sight changes; none if it is what is known already, or of no instance at home
-    /// there.
+    /// The transition that a report implies; `None` if nothing has changed, or if the report does
+    /// not come from the primary node of a known instance.
     #[must_use]
     pub fn transition(&self, seen: &GuestSeen) -> Option<Transition> {
         let instance = self.instances.get(&seen.instance)?;
@@ -33,7 +33,7 @@ impl ClusterState {
                 (Some(GuestState::Running), epoch, TransitionCause::Moved)
             }
             Some((state, epoch)) => (Some(state), epoch, cause_of(last, state, epoch)?),
-            // It began and ended before anybody had looked.
+            // The guest started and exited before it was observed.
             None if seen.end.is_some()
                 && last.is_none_or(|last| {
                     last.state.is_none_or(GuestState::is_over) && last.epoch < instance.run_epoch
@@ -52,7 +52,7 @@ impl ClusterState {
         Some(Transition { node, state, epoch, cause, signal, since, revision })
     }
 
-    /// The end of the previous run, if the next one began before that could be written.
+    /// The end of the previous run, if the next run started before that end was recorded.
     fn end_before(&self, seen: &GuestSeen) -> Option<Transition> {
         let last = self.last_transition(seen.instance)?;
         let (_, epoch) = seen.guest?;
@@ -62,7 +62,7 @@ impl ClusterState {
         Some(Transition { node: last.node, ..end })
     }
 
-    /// Notes what is a change; what is not any more is left out.
+    /// Records the reports that are still changes, and ignores the rest.
     pub(super) fn note_transitions(
         &mut self,
         all: &[GuestSeen],
@@ -86,7 +86,7 @@ impl ClusterState {
     }
 }
 
-/// Whether the guest was last seen on another node, and nobody saw it end there.
+/// Whether the guest was last seen on another node, and no exit was observed there.
 fn has_moved(last: Option<&Transition>, seen: &GuestSeen) -> bool {
     let was_elsewhere = |last: &Transition| {
         last.node != seen.node && last.state.is_some_and(|state| state != GuestState::Shutdown)
@@ -94,7 +94,7 @@ fn has_moved(last: Option<&Transition>, seen: &GuestSeen) -> bool {
     seen.end.is_none() && last.is_some_and(was_elsewhere)
 }
 
-/// Why a guest is there; none if it was there already.
+/// The cause of the state of an existing guest; `None` if there is no change to record.
 fn cause_of(
     last: Option<&Transition>,
     state: GuestState,
@@ -122,8 +122,8 @@ fn cause_of(
     })
 }
 
-/// Why a guest is gone; none if it was gone already. One that was shut down from inside stays so
-/// when nothing is left of it: that is all that tells it from one that died.
+/// The cause of a guest's absence; `None` if it was already gone. A guest that shut itself down
+/// keeps that cause after it disappears, because nothing else distinguishes it from a crashed one.
 fn cause_of_end(
     last: &Transition,
     seen: &GuestSeen,

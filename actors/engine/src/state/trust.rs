@@ -1,4 +1,4 @@
-//! Applying changes of secrets and authorities.
+//! Applies changes to secrets, certificate authorities (CAs) and revocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use gantry_model::names::SecretName;
 use super::ClusterState;
 use super::config::refuse;
 
-/// Most secrets in the log. Two authorities need two, each unfinished opcode with secret
-/// parameters one; the rest is for keys of the cluster that come later. Lower would refuse those,
-/// higher lets a broken leader fill memory, and each is sealed anew when the cluster key changes.
+/// Maximum number of secrets in the state. Each CA needs one, and so does each unfinished opcode
+/// with secret parameters; the rest is for other keys of the cluster. The limit keeps a faulty
+/// leader from filling memory, and bounds the work of resealing when the cluster key changes.
 pub const SECRETS_MAX: usize = 1_000;
 
-/// Most holders whose certificates are revoked; the oldest are forgotten first. Every node is told
-/// all of them, some 30 bytes each. Certificates live for a year: lower forgets nodes of a large
-/// cluster that were removed within that time.
+/// Maximum number of revoked certificate holders; the oldest are forgotten first. Every node gets
+/// the whole list, at about 30 bytes per entry. Certificates are valid for a year, so the list must
+/// hold all nodes that a large cluster removes in that time.
 pub(super) const REVOKED_MAX: usize = 1_000;
 
-/// Most certificates of operators that are remembered; the oldest are forgotten first. Lower hides
-/// some that are valid, higher lets a script that makes one each time fill the state.
+/// Maximum number of operator certificates on record; the oldest are forgotten first. A lower limit
+/// would hide valid ones; a higher one lets a script that issues one per run bloat the state.
 const ISSUED_MAX: usize = 1_000;
 
 impl ClusterState {
@@ -71,8 +71,7 @@ impl ClusterState {
         }
     }
 
-    /// Refuses all certificates that the holder has now, and the join tokens whose secret it may be
-    /// shown.
+    /// Revokes all current certificates of `holder`, and the unused join tokens that it may know.
     pub(super) fn revoke(&mut self, holder: HolderUuid) {
         let node = NodeUuid(holder.0);
         self.forget_tokens(|token| token.redeemed_by.is_none() && token.shown_to.contains(&node));
@@ -86,7 +85,7 @@ impl ClusterState {
         }
     }
 
-    /// Whom nodes without the log must not obey.
+    /// The peers that nodes without the log must not accept commands from.
     #[must_use]
     pub fn distrust(&self) -> Distrust {
         let witnesses = self.nodes.values().filter(|node| node.is_witness());
@@ -94,7 +93,7 @@ impl ClusterState {
         Distrust { revoked: self.trust.revoked.clone(), witnesses }
     }
 
-    /// Those of a submission, all or none.
+    /// Adds all secrets of a submission, or none of them.
     pub(super) fn add_secrets(
         &mut self,
         secrets: &BTreeMap<SecretName, SealedSecret>,
@@ -126,7 +125,7 @@ impl ClusterState {
         Err(Fault::new(FaultCode::WrongState, text).retry_later())
     }
 
-    /// All or none: a secret left under the old key would be lost with it.
+    /// Replaces all secrets at once: a secret left under the old key would be lost with that key.
     fn rotate_key(
         &mut self,
         expected: KeyGeneration,
@@ -189,7 +188,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Also how an addition is taken back, so that it must not fail when there was none.
+    /// Also rolls back the addition of a CA, so it must succeed if the CA was never added.
     fn drop_authority(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.signing.as_ref().is_some_and(|signing| signing.fingerprint == fingerprint) {
             return refuse(FaultCode::WrongState, "the signing authority cannot be dropped");
@@ -238,7 +237,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A node needs the retiring authority no more: it has renewed, or was removed.
+    /// Records that a node no longer needs the retiring CA, because it renewed or was removed.
     pub(super) fn not_pending(&mut self, node: NodeUuid) {
         let is_pending =
             self.trust.retiring.as_ref().is_some_and(|retiring| retiring.pending.contains(&node));
@@ -256,7 +255,7 @@ impl ClusterState {
         }
     }
 
-    /// What nodes and programs see as the cluster's authority.
+    /// Updates the CA bundle that nodes and clients see.
     fn publish_bundle(&mut self) {
         let bundle = self.trust.bundle();
         if let Some(cluster) = &mut self.cluster {

@@ -1,11 +1,11 @@
-//! Which instances are started again that should run and do not (rows V64, V68).
+//! The watcher, which decides when to restart instances that should run but are down.
 //!
-//! Nodes never start a guest by themselves: only the master does, with an ordinary job and a new
-//! run epoch. That job looks at the node again, under its locks, and does nothing if the instance
-//! runs by then or is not wanted any more. What was tried is read from those jobs, so that a new
-//! master goes on where the last one was.
+//! Nodes never start a guest on their own. Only the master does, with an ordinary job and a new run
+//! epoch. That job checks the node again under its locks, and does nothing if the instance is
+//! running by then or should no longer run. Earlier attempts are read from these jobs, so a new
+//! master continues where the previous one stopped.
 //!
-//! Pure; asked after every look at the picture. Deliberately absent: the picture.
+//! This pure logic runs after every check of the observed state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,52 +20,51 @@ use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
 
-/// Source in the reason trail of these jobs (row V68).
+/// The source in the reason trail of the watcher's jobs, as in Ganeti.
 pub const WATCHER: &str = "gnt:watcher";
 
-/// Otherwise these jobs would queue behind one that waits for the locks of a whole group.
+/// A high priority, so that these jobs do not queue behind one that waits for a whole node group.
 pub(super) const PRIORITY: i8 = -10;
 
-/// How long an instance is down before it is started. A guest that moves or is reinstalled is gone
-/// for a moment before its job is known; lower makes jobs that find nothing to do, higher keeps
-/// instances down for longer.
+/// How long an instance must be down before it is restarted. During a move or a reinstall, a guest
+/// can disappear shortly before its job is known. A shorter time would cause needless jobs, a
+/// longer one more downtime.
 const SETTLED: Millis = Millis(4_000);
 
-/// Starts of an instance that does not stay up, before it is left alone. As in Ganeti; more fills
-/// the queue because of a guest that somebody has to look at, fewer gives up during an outage that
-/// ends after some minutes.
+/// Maximum number of consecutive restarts of an instance, as in Ganeti. More would fill the queue
+/// for a guest that needs an operator; fewer would give up during an outage of a few minutes.
 pub const ATTEMPTS_MAX: usize = 5;
 
-/// Pause after the first of them; it doubles with each further one.
+/// The delay after the first restart; it doubles with each further one.
 const PAUSE_FIRST: Millis = Millis(60_000);
 
-/// An instance that has run for so long has come up: what was tried before does not count. It must
-/// be longer than the longest pause.
+/// After an instance has run this long, earlier attempts no longer count. This must exceed the
+/// longest retry delay.
 const STABLE: Millis = Millis(20 * 60_000);
 
-/// Most starts that are asked for at once. A machine that is back has some hundred instances; more
-/// would fill the queue, which has room for [`super::UNFINISHED_JOBS_MAX`] jobs.
+/// Maximum number of restarts submitted at once. A rebooted node has a few hundred instances; many
+/// more would fill the queue, which holds [`super::UNFINISHED_JOBS_MAX`] jobs.
 pub(super) const STARTS_MAX: usize = 1_000;
 
-/// What is to be done, or said.
+/// An action that the caller must take or report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatcherEffect {
     /// Submit this job.
     Start { instance: InstanceName, job: Box<NewJob> },
-    /// It was started too often, and is left alone until somebody starts it.
+    /// The instance was restarted too often. It stays down until an operator starts it.
     GivenUp { instance: InstanceName },
 }
 
-/// Since when instances are down, as this master sees it. A new one begins anew.
+/// Tracks since when instances have been down. A new master starts with an empty watcher.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Watcher {
     down: BTreeMap<InstanceUuid, Timestamp>,
-    /// Those that were given up, which is said once.
+    /// Instances that were already reported as abandoned.
     given_up: BTreeSet<InstanceUuid>,
 }
 
 impl Watcher {
-    /// After a look: `down` should run, and their nodes say that they do not.
+    /// Decides what to do about `down`, the instances that should run but are reported as down.
     #[must_use]
     pub fn step(
         &mut self,
@@ -107,13 +106,13 @@ impl Watcher {
 }
 
 impl ClusterState {
-    /// Until when nobody is started again, if that is so now.
+    /// The end of the watcher's pause, if it is paused at `now`.
     #[must_use]
     pub fn watcher_pause(&self, now: Timestamp) -> Option<Timestamp> {
         self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
     }
 
-    /// What the watcher has tried for an instance that is down, for people.
+    /// Describes, for the operator, the watcher's attempts to restart an instance that is down.
     pub(crate) fn restart_attempts(&self, instance: &Instance) -> Option<String> {
         let ends = tried(self).remove(&instance.name)?;
         match attempts(&ends, self.died_at(instance.uuid)?).len() {
@@ -125,19 +124,19 @@ impl ClusterState {
         }
     }
 
-    /// When the guest of an instance was last seen to be gone.
+    /// When the instance's guest disappeared, if it is currently gone.
     fn died_at(&self, instance: InstanceUuid) -> Option<Timestamp> {
         let last = self.last_transition(instance)?;
         last.state.is_none().then_some(last.since)
     }
 }
 
-/// Whether a job deals with an instance, or will.
+/// Whether an unfinished job refers to the instance.
 pub(crate) fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
     busy(state).contains(&instance.name)
 }
 
-/// Instances that a job deals with, or will.
+/// The instances that unfinished jobs refer to.
 pub(super) fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let names = |op: &OpCode| -> Vec<InstanceName> {
@@ -147,7 +146,7 @@ pub(super) fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
     jobs.flat_map(|job| &job.ops).flat_map(|op| names(&op.input.op)).collect()
 }
 
-/// When jobs of the watcher for each instance have ended, oldest first.
+/// The end times of the watcher's jobs for each instance, oldest first.
 fn tried(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
     let mut ends: BTreeMap<InstanceName, Vec<Timestamp>> = BTreeMap::new();
     for job in state.jobs.values() {
@@ -157,7 +156,7 @@ fn tried(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
             && job.status() == JobStatus::Success
             && job.ops.iter().all(|op| !op.input.common.dry_run)
         {
-            // Somebody has looked after it, so the count begins again.
+            // An operator has started the instance, which resets the count.
             ends.remove(&op.instance_name);
         }
     }
@@ -170,7 +169,7 @@ fn started_by_watcher(job: &JobRecord) -> Option<&InstanceName> {
     first.common.reason.iter().any(|reason| reason.source == WATCHER).then_some(&op.instance_name)
 }
 
-/// The last of these starts that were not followed by a time in which the instance ran.
+/// The most recent restarts in `ends` after which the instance did not stay up for [`STABLE`].
 fn attempts(ends: &[Timestamp], died: Timestamp) -> &[Timestamp] {
     let mut next = died;
     let counts = |end: &&Timestamp| {

@@ -1,4 +1,4 @@
-//! Canceling, at every moment of a job.
+//! Tests of canceling a job and changing its priority in each phase.
 
 use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
@@ -120,7 +120,7 @@ fn a_job_that_acts_is_told_and_begins_no_other_opcode() {
     assert_eq!(statuses(&driver), [JobStatus::Success, JobStatus::Canceled]);
 }
 
-/// A job that marks an instance and then does these steps, up to its first call.
+/// Runs a job that marks an instance and then has these steps, up to its first call.
 fn that_stops_a_guest(steps: &[Step]) -> Driver {
     let made = Step { undo: None, ..add(1) };
     let mut driver = Driver::of([&[made, mark_unless_canceled(1)], steps].concat());
@@ -177,7 +177,7 @@ fn the_log_refuses_the_beginning_of_an_opcode_whose_job_was_told_to_stop() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
     let facts = driver
         .run_until_commit(|fact| matches!(fact, crate::state::JobFact::OpBegan { op_idx: 1, .. }));
-    // The entry is on its way, and so is the wish; the log has the wish first, the actor neither.
+    // The cancel is committed before the entry, and the actor knows of neither yet.
     assert_eq!(driver.log.apply(driver.log.cancel_command(driver.job)), Applied::Done);
     let applied = driver.log.apply(driver.log.job_command(driver.job, facts));
     let Applied::Refused(fault) = applied else { panic!("taken: {applied:?}") };
@@ -234,7 +234,7 @@ fn a_job_that_waits_for_the_locks_of_its_second_opcode_is_canceled_there() {
 fn a_cancel_outlives_the_leader() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
     driver.run_until(|effect| matches!(effect, JobEffect::Declare { op_idx: 1, stage: 0 }));
-    // The log knows of it, the job does not yet.
+    // The cancel is committed, but the job has not been told.
     driver.log.apply(driver.log.cancel_command(driver.job));
     driver.crash();
     driver.run();

@@ -1,4 +1,4 @@
-//! The leader crashes before and after every single effect: nothing is lost, nothing is done twice.
+//! Crashes the leader before and after every effect, and checks that no work is lost or repeated.
 
 use super::driver::{Crash, Driver, Outcome};
 use super::script::{OpScript, add, create, mark, write};
@@ -95,7 +95,7 @@ fn a_second_crash_while_the_first_is_being_recovered_changes_nothing() {
 fn leaders_that_crash_one_after_the_other_change_nothing() {
     for story in stories() {
         let (expected, n_effects) = play(&story, &[]);
-        // Far enough to be through in the end.
+        // Leave enough effects between crashes for the job to make progress.
         let crashes: Vec<_> = (0..n_effects).map(|at| (at * 9, Crash::After)).collect();
         assert_eq!(play(&story, &crashes).0, expected, "{}", story.name);
     }

@@ -1,4 +1,4 @@
-//! Drives one job as its actor would: carries out effects, feeds answers, crashes where told.
+//! A test driver that acts as the job actor: it executes effects, feeds events and injects crashes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,17 +19,17 @@ use crate::locking::{LockEffect, LockEvent, LockTable};
 use crate::state::tests::sample::{Log, node_id, plan};
 use crate::state::{Applied, Command, JobFact};
 
-/// Most effects of one job: none of the scripts needs a tenth; a job that goes round for ever does.
+/// Limit on the effects of one job, to detect endless loops. No script needs a tenth of it.
 const EFFECTS_MAX: usize = 5_000;
 
-/// A job that holds what the driven one wants.
+/// A job that competes for the locks of the job under test.
 pub(super) const OTHER: JobId = JobId(999);
 
-/// On which side of an effect the leader crashes.
+/// Whether the leader crashes before or after an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Crash {
     Before,
-    /// The effect is there, its answer is lost.
+    /// The effect happens, but its answer is lost.
     After,
 }
 
@@ -40,11 +40,11 @@ pub(super) struct Driver {
     pub(super) job: JobId,
     pub(super) machine: Option<JobMachine>,
     pub(super) crashes: BTreeMap<usize, Crash>,
-    /// Before which effects somebody cancels the job.
+    /// The indexes of the effects before which the job is canceled.
     pub(super) cancels: BTreeSet<usize>,
-    /// Whether the unit is another one after a crash.
+    /// Whether the logical unit derives different steps after a crash.
     pub(super) diverges: bool,
-    /// Larger entries are refused; 0 takes all.
+    /// Larger entries are rejected; 0 means no limit.
     pub(super) entry_bytes_max: usize,
     pub(super) n_effects: usize,
     pub(super) n_abandoned: usize,
@@ -57,7 +57,7 @@ pub(super) struct Driver {
     reign: ReignId,
 }
 
-/// Everything that has come of a job, without times and counters that a crash may change.
+/// The results of a job, without the times and counters that a crash may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) ops: Vec<(JobStatus, Option<serde_json::Value>, Option<String>)>,
@@ -102,12 +102,12 @@ impl Driver {
         Self::new(vec![OpScript::new(steps)])
     }
 
-    /// Drives the job until nothing more is to be done.
+    /// Runs the job until no effects are left.
     pub(super) fn run(&mut self) {
         while self.carry_out_next() {}
     }
 
-    /// Drives the job until an effect is the next one; that is not carried out any more.
+    /// Runs the job until the next effect matches, and returns that effect without executing it.
     pub(super) fn run_until(&mut self, wanted: impl Fn(&JobEffect) -> bool) -> JobEffect {
         loop {
             if self.queue.front().is_some_and(&wanted) {
@@ -135,13 +135,13 @@ impl Driver {
         }
     }
 
-    /// What the machine wants after an event; it is not carried out.
+    /// Feeds an event and returns the effects without executing them.
     pub(super) fn effects_of(&mut self, event: JobEvent) -> Vec<JobEffect> {
         let machine = self.machine.as_mut().expect("a placed job");
         machine.step(event, self.log.now)
     }
 
-    /// Gives the machine an event; what it wants will be carried out.
+    /// Feeds an event and queues the effects.
     pub(super) fn feed(&mut self, event: JobEvent) {
         let effects = self.effects_of(event);
         self.queue.extend(effects);
@@ -157,7 +157,7 @@ impl Driver {
         self.place();
     }
 
-    /// Somebody cancels the job, if that is still possible.
+    /// Cancels the job, if that is still possible.
     pub(super) fn cancel(&mut self) -> Applied {
         let applied = self.log.apply(self.log.cancel_command(self.job));
         if applied == Applied::Done && self.machine.is_some() {
@@ -166,7 +166,7 @@ impl Driver {
         applied
     }
 
-    /// Another job takes the node before this one asks.
+    /// Makes another job lock the node first.
     pub(super) fn occupy(&mut self) {
         let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
         let event = LockEvent::Acquire { job: OTHER, attempt: JobAttempt(1), priority: 0, changes };
@@ -174,7 +174,7 @@ impl Driver {
         assert!(matches!(effects[..], [LockEffect::Granted { .. }]));
     }
 
-    /// The other job is done with the node.
+    /// Makes the other job release the node.
     pub(super) fn vacate(&mut self) {
         let effects = self.table.step(LockEvent::Release { job: OTHER });
         if let Some(event) = self.answer_of_table(effects) {
@@ -191,13 +191,12 @@ impl Driver {
         lines.map(|line| line.text.clone()).collect()
     }
 
-    /// All facts that the log has taken of the job, in order. Must not be called if an entry of it
-    /// was refused.
+    /// All committed facts of the job, in order. Must not be called if an entry was rejected.
     pub(super) fn facts(&self) -> Vec<JobFact> {
         self.entries().into_iter().flatten().collect()
     }
 
-    /// The facts of each entry of it that the log has taken.
+    /// The facts of each committed entry of the job.
     pub(super) fn entries(&self) -> Vec<Vec<JobFact>> {
         let entries = self.log.entries.iter().filter_map(|(_, entry)| match &entry.command {
             Command::Job(entry) => Some(entry.facts.clone()),
@@ -222,7 +221,7 @@ impl Driver {
         }
     }
 
-    /// What is true of every job that has ended.
+    /// Checks the invariants of a finished job.
     pub(super) fn check_ended(&self) {
         assert!(self.record().status().is_final(), "has not ended: {:?}", self.machine);
         assert!(self.log.state.unfinished.is_empty());
@@ -235,7 +234,7 @@ impl Driver {
         assert_eq!(serials.len(), self.said().len(), "a serial is there twice");
     }
 
-    /// As the job actor does it: from the log, with the locks that the log knows.
+    /// Creates the machine from the log and restores its locks, as the job actor does.
     fn place(&mut self) {
         self.queue.clear();
         self.machine = None;
@@ -321,7 +320,7 @@ impl Driver {
             }
             JobEffect::Release => {
                 let effects = self.table.step(LockEvent::Release { job: self.job });
-                // A request that was pending is withdrawn; nobody waits for that answer any more.
+                // A pending request is withdrawn, and its answer is no longer needed.
                 if let Some(JobEvent::Locks(answer)) = self.answer_of_table(effects) {
                     let code = answer.map_err(|fault| fault.code);
                     assert_eq!(code, Err(FaultCode::Canceled));
@@ -398,7 +397,7 @@ impl Driver {
         })
     }
 
-    /// No effect without its intention in the log, under locks that are in the log.
+    /// Checks that the log has the intent of a call, and the locks under which it runs.
     fn check_intention(&self, step: StepId) {
         let op = &self.record().ops[step.op_idx as usize];
         let record = op.steps.get(step.seq as usize).expect("a call whose step is not in the log");
@@ -412,7 +411,7 @@ impl Driver {
     }
 }
 
-/// Two stages, as most units have.
+/// Returns one of two lock stages, as most logical units have.
 fn stage_of(stage: u32) -> LockStage {
     let (name, mode) = match stage {
         0 => (LockName::bgl(), LockMode::Shared),

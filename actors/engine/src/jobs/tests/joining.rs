@@ -1,4 +1,4 @@
-//! Changes of the configuration, and what follows them, in one entry.
+//! Tests of batching several steps into one log entry.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::locks::{LockMode, LockName};
@@ -98,7 +98,7 @@ fn a_unit_that_gives_up_after_a_change_takes_it_back() {
 
 #[test]
 fn a_failure_refused_with_its_changes_ends_all_the_same() {
-    // The log refuses the change, and with it that the opcode unwinds.
+    // The log rejects the change, and with it the start of the rollback.
     let mut driver = Driver::of([create(0), add(1), mark(1, 99)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Decide { .. }));
     driver.feed(JobEvent::Next(Ok(super::super::Next::Step(Box::new(create(0))))));
@@ -125,7 +125,7 @@ fn locks_are_given_up_step_by_step_within_an_entry() {
     let mut driver = Driver::of(steps.clone());
     driver.run_until_call();
     assert_eq!(driver.log.state.locks.get(&driver.job).map(|held| held.to_vec()), Some(less));
-    // What an earlier step of the entry has given up cannot be kept by a later one.
+    // A step cannot keep a lock that an earlier step of the same entry has released.
     let [first, second, _] = steps;
     let mut driver = Driver::of([first, second, again]);
     driver.run();

@@ -1,19 +1,19 @@
-//! All interleavings of three jobs on three locks: upgrades, early releases, a failure that is
-//! taken back, one cancel, one takeover of the leadership.
+//! Model checks all interleavings of three jobs on three locks, with upgrades, early releases, a
+//! rollback, one cancel and one takeover.
 //!
-//! What is walked is the product's own code: the machines of the jobs, the lock table and the
-//! state that the log makes. The model only carries messages: everything that a job actor sends is
-//! an action of its own, and so is every answer of the lock actor. What a job decides by itself
-//! happens at once. So do the answers of the log and of nodes: nothing but a takeover can come
-//! between them and what the job wants to send next, and that loses the one as well as the other.
+//! The checker runs the production code: the job machines, the lock table and the cluster state.
+//! The model only delivers messages. Each message from a job actor and each answer from the lock
+//! actor is a separate action. A job's own decisions happen immediately, and so do the answers of
+//! the log and the nodes: only a takeover could come between such an answer and the job's next
+//! message, and it would lose both.
 //!
-//! A takeover loses all memory but the log. The new leader restores its lock table from there, and
-//! places every job anew. What actors of the old leader were just sending stays on its way and
-//! arrives at any time later, or never: a call at its node, an entry in the log, a request for
-//! locks at the new lock actor. Each is refused by its tokens: reign and attempt.
+//! A takeover loses everything but the log. The new leader restores its lock table from the log and
+//! places every job again. Messages that the old leader's actors were sending (a node call, a log
+//! entry or a lock request) stay in flight and arrive at any later time, or never. Their fencing
+//! tokens, the master term and the attempt, get them rejected.
 //!
-//! A walk that finds nothing proves little. So the same is walked with one guard taken away at a
-//! time, and must find what that guard is for.
+//! A check that finds nothing proves little, so `guards` repeats it with one safeguard removed at a
+//! time and expects a violation.
 
 mod guards;
 mod late;
@@ -43,20 +43,20 @@ use crate::state::{Applied, ClusterState, Command, Entry, JobEntry, JobFact};
 const N_JOBS: usize = 3;
 const NOW: Timestamp = Timestamp(9_000);
 
-/// Fewest states that make the walk worth its name; it visits far more.
+/// The minimum number of states for a meaningful check; the real number is far higher.
 const STATES_MIN: usize = 10_000;
 
 fn lock(number: u8) -> LockName {
     LockName::node(node_id(number))
 }
 
-/// What must always hold.
+/// The names of the invariants.
 const NO_TWO_OWNERS: &str = "no lock has two owners";
 const IN_TURN: &str = "no effect is out of turn";
 const ALL_END: &str = "whoever cannot go on has ended";
 const ALWAYS: [&str; 3] = [NO_TWO_OWNERS, IN_TURN, ALL_END];
 
-/// What a job wants, stage by stage. Two of them upgrade the same lock.
+/// The locks of each job, stage by stage. Two jobs upgrade the same lock.
 fn stage_of(job: usize, stage: u32) -> LockStage {
     let shared = LockChange::Hold(LockMode::Shared);
     let alone = LockChange::Hold(LockMode::Exclusive);
@@ -69,7 +69,7 @@ fn stage_of(job: usize, stage: u32) -> LockStage {
     LockStage { changes, last: job == 2 || stage > 0 }
 }
 
-/// What a job does. The second step of the first fails, after it gave up a lock.
+/// The steps of each job. The first job's second step fails after releasing a lock.
 fn steps_of(job: usize) -> Vec<Step> {
     let keeps = match job {
         0 => vec![(lock(2), LockMode::Exclusive)],
@@ -81,7 +81,8 @@ fn steps_of(job: usize) -> Vec<Step> {
     vec![first, Step { keeps: Some(keeps), ..second }]
 }
 
-/// What must be held when a step has its effect. What is taken back is the job's own.
+/// The locks that a step needs when it takes effect. An undo needs none, as it only touches what
+/// the job itself has created.
 fn needed(step: StepId, job: usize) -> Vec<(LockName, LockMode)> {
     match (step.direction, step.seq, job) {
         (Direction::Undo, ..) => vec![],
@@ -94,28 +95,28 @@ fn needed(step: StepId, job: usize) -> Vec<(LockName, LockMode)> {
     }
 }
 
-/// The actor of a job: its machine, what it is about to send, what is on its way to it.
+/// A job actor with its outgoing and incoming messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Actor {
     machine: Option<JobMachine>,
     to_send: VecDeque<JobEffect>,
     to_hear: VecDeque<JobEvent>,
-    /// The log has a cancel of which it has not been told.
+    /// Whether the log has a cancel that the actor has not received yet.
     touched: bool,
 }
 
 #[derive(Clone, Debug)]
 struct World {
-    /// What is taken away.
+    /// The safeguard that is disabled, if any.
     without: Option<Guard>,
     log: ClusterState,
     table: LockTable,
     actors: Vec<Actor>,
-    /// Messages of the old leader that are still on their way.
+    /// Messages from the old leader that are still in flight.
     late: Vec<Late>,
-    /// The reign of the old leader.
+    /// The old leader's master term.
     first_reign: ReignId,
-    /// Whether the nodes know the new reign.
+    /// Whether the nodes know the new master term.
     fenced: bool,
     taken_over: bool,
     canceled: bool,
@@ -125,7 +126,8 @@ struct World {
 }
 
 impl World {
-    /// Everything that matters for what may come; revisions and reigns only ever rise.
+    /// The parts of the state that affect its future. Revisions and terms are left out, as they
+    /// only increase.
     fn essence(&self) -> impl Hash + PartialEq + '_ {
         let jobs: Vec<_> = self.log.jobs.values().map(|job| job.as_ref()).collect();
         let locks: Vec<_> = self.log.locks.iter().map(|(job, held)| (job, held.as_ref())).collect();
@@ -142,7 +144,7 @@ impl Hash for World {
 
 impl PartialEq for World {
     fn eq(&self, other: &Self) -> bool {
-        // Two opaque types of one function cannot be compared; the same parts, one by one.
+        // The opaque values of `essence` cannot be compared, so compare the same parts one by one.
         self.log.jobs == other.log.jobs
             && self.log.locks == other.log.locks
             && self.table == other.table
@@ -157,18 +159,18 @@ impl PartialEq for World {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Action {
-    /// What a job wants reaches whom it is for.
+    /// Delivers the job's next outgoing message.
     Send(usize),
-    /// An answer reaches the job.
+    /// Delivers the next answer to the job.
     Hear(usize),
-    /// Somebody cancels the job.
+    /// Commits a cancel of the job.
     Cancel(usize),
-    /// The actor of the job is told so.
+    /// Tells the job actor about the cancel.
     Touch(usize),
     /// A message of the old leader arrives.
     Late(usize),
-    /// The leader dies and another one takes over. Of what its actors were just sending, that of
-    /// this job is still on its way; of none, all calls are.
+    /// The leader dies and another takes over. The given job's next message stays in flight; with
+    /// `None`, the calls of all jobs do.
     TakeOver(Option<usize>),
 }
 
@@ -211,7 +213,7 @@ impl World {
         self.wrong.get_or_insert(wrong);
     }
 
-    /// A new actor for a job, from the log.
+    /// Creates a job's actor from the log.
     fn place(&mut self, job: usize) {
         self.actors[job] = Actor::default();
         let record = self.log.jobs.get(&id(job)).expect("submitted").clone();
@@ -226,7 +228,7 @@ impl World {
         }
     }
 
-    /// Gives a machine an event. What it asks of its own logical unit is answered at once.
+    /// Feeds an event to a machine. Requests to the logical unit are answered immediately.
     fn feed(&mut self, job: usize, event: JobEvent) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -260,7 +262,7 @@ impl World {
         }
     }
 
-    /// The lock actor tells jobs; one that has just given something up expects no answer.
+    /// Queues the lock actor's answers, except for the job `silent`, which has only released locks.
     fn hear_of_locks(&mut self, effects: Vec<LockEffect>, silent: Option<usize>) {
         for effect in effects {
             let (job, event) = match effect {
@@ -303,7 +305,7 @@ impl World {
                 self.feed(job, JobEvent::Committed(committed));
             }
             JobEffect::Call { step, .. } => {
-                // The nodes learn of the reign with its first call.
+                // The nodes learn the new master term from its first call.
                 self.fenced |= self.taken_over;
                 let end = self.act(step);
                 self.feed(job, JobEvent::CallEnded(end));
@@ -336,7 +338,7 @@ impl World {
         }
     }
 
-    /// A call reaches its node. A step that it knows is not done twice.
+    /// Delivers a call to its node, which does not repeat a step that it has already executed.
     fn act(&mut self, step: StepId) -> CallEnd {
         if !self.effects.contains_key(&step) {
             self.check_effect(step);
@@ -348,7 +350,7 @@ impl World {
         }
     }
 
-    /// An effect is of a job that has not ended, is in the log as begun, and is under its locks.
+    /// Checks that the job is unfinished and holds the needed locks, and that the step is logged.
     fn check_effect(&mut self, step: StepId) {
         let job = index(step.job);
         let record = self.log.jobs.get(&step.job).expect("submitted");
@@ -375,7 +377,7 @@ impl World {
         self.late = self.on_the_way(sender);
         self.apply(Command::TakeOver { node: node_id(1) });
         self.table = LockTable::default();
-        // All that hold something, then all that go on, as the lock actor and the cluster do it.
+        // Restore all locks first and then place the jobs, as the lock and cluster actors do.
         let held: Vec<_> = self.log.locks.iter().map(|(job, held)| (*job, held.to_vec())).collect();
         for (job, held) in held {
             let attempt = self.attempt(index(job));
@@ -420,8 +422,8 @@ fn result_of(step: StepId) -> StepResult {
     }
 }
 
-/// The walk. All of it at once would take an hour: it is either with a cancel and with late calls,
-/// or with any late message, one at a time.
+/// The model. Checking everything at once would take an hour, so it explores either a cancel with
+/// late calls, or one late message of any kind.
 #[derive(Default)]
 struct Walk {
     one_is_late: bool,

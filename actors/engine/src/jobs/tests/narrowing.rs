@@ -1,4 +1,4 @@
-//! Locks given up before the end, and steps that stay done.
+//! Tests of early lock release and of settled steps.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId};
@@ -28,12 +28,12 @@ fn keeping(step: Step, keeps: Vec<(LockName, LockMode)>) -> Step {
     Step { keeps: Some(keeps), ..step }
 }
 
-/// A disk under the node's lock, another without it.
+/// Steps that create one disk under the node lock and another after releasing it.
 fn early() -> Vec<Step> {
     vec![create(0), keeping(create(1), big()), write(1)]
 }
 
-/// Another job asks for the lock of the node; whether it has it at once.
+/// Makes another job request the node lock, and returns whether it is granted immediately.
 fn rival_gets(driver: &mut Driver, mode: LockMode) -> bool {
     let changes = vec![(node(), LockChange::Hold(mode))];
     let attempt = JobAttempt(1);
@@ -77,7 +77,7 @@ fn a_lock_may_be_shared_from_a_step_on() {
     driver.run_until_call();
     assert!(!rival_waits(&driver));
     assert_eq!(driver.log.state.locks.get(&driver.job).map(|held| held.to_vec()), Some(shared));
-    // A step that says the same again changes nothing.
+    // The remaining step does not change the locks again.
     let _effects = driver.table.step(LockEvent::Release { job: RIVAL });
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();

@@ -1,4 +1,4 @@
-//! Calls whose fate is unknown, and answers that come too late.
+//! Tests of calls with an unknown outcome and of late answers.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::Direction;

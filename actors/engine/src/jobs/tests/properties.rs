@@ -1,4 +1,4 @@
-//! What is true of any job, whatever fails and whenever the leader crashes.
+//! Property tests of the job machine with random scripts, failures and crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,15 @@ const CASES: u32 = 1_500;
 const OPS_MAX: usize = 3;
 const STEPS_MAX: usize = 5;
 
-/// A step before it is known in which opcode and where it stands.
+/// The kind of a generated step, independent of its position in the job.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Create,
     Write,
     Add,
-    /// Adds an instance, and its undo will be refused.
+    /// Adds an instance with an undo that the log will reject.
     AddForGood,
-    /// Refused, unless an instance was added just before.
+    /// Rejected unless the previous step added an instance.
     Mark,
     Wait,
 }
@@ -92,7 +92,7 @@ fn step_of(op_idx: usize, seq: usize, kind: Kind, may_fail: bool) -> Step {
         Kind::Mark => mark(number - 1, 1),
         Kind::Wait => wait(),
     };
-    // Some give up all locks but the big one, which those after them hold then.
+    // Every third step releases all locks except the big lock.
     let keeps = (seq % 3 == 2).then(|| vec![(LockName::bgl(), LockMode::Shared)]);
     Step { may_fail, keeps, ..step }
 }
@@ -129,8 +129,8 @@ fn play(plot: &Plot) -> Driver {
     driver
 }
 
-/// An opcode that succeeded has taken nothing back; any other has taken back, last first, every
-/// call that has an undo and had its effect.
+/// Checks that a successful opcode has rolled nothing back, and that any other has undone, in
+/// reverse order, every executed call that has an undo.
 fn check_balance(driver: &Driver, script: &[OpScript]) {
     for (op_idx, (op, script)) in driver.record().ops.iter().zip(script).enumerate() {
         let of = |direction| {
@@ -148,7 +148,7 @@ fn check_balance(driver: &Driver, script: &[OpScript]) {
     }
 }
 
-/// Instances and disks are those of the opcodes that succeeded.
+/// Checks that exactly the instances and disks of the successful opcodes exist.
 fn check_world(driver: &Driver, plot: &Plot) {
     let mut disks = BTreeSet::new();
     let mut n_instances = 0..=0;
@@ -165,7 +165,7 @@ fn check_world(driver: &Driver, plot: &Plot) {
             n_instances = *n_instances.start()..=n_instances.end() + for_good;
         }
     }
-    // A disk whose creation was allowed to fail before it left is not there.
+    // A disk may be missing only if its step may fail and the call was never sent.
     let missing: BTreeSet<u32> = disks.difference(&driver.world.disks).copied().collect();
     for index in &missing {
         let op_idx = (index / 10) as usize;
@@ -179,7 +179,7 @@ fn check_world(driver: &Driver, plot: &Plot) {
     assert!(n_instances.contains(&n), "{n} instances, not {n_instances:?}");
 }
 
-/// Failing cases become tests of their own, not files beside the code.
+/// Disables regression files; turn a failing case into a test of its own instead.
 fn config() -> ProptestConfig {
     ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(CASES) }
 }

@@ -1,4 +1,4 @@
-//! What is refused: by the unit, by the lock table, by the log.
+//! Tests of rejections by the logical unit, the lock table, the log and nodes.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
@@ -83,7 +83,7 @@ fn a_call_whose_beginning_the_log_refuses_is_not_sent() {
 }
 
 impl Driver {
-    /// The open call is done; the log refuses the beginning of the step after it.
+    /// Completes the open call and makes the log reject the start of the next step.
     fn run_until_begun_refused(&mut self, text: &str) {
         self.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
         let begins = |fact: &crate::state::JobFact| {
@@ -202,7 +202,7 @@ fn what_a_node_may_have_settled_before_it_was_given_up_stays() {
     assert_eq!(driver.world.effects(Direction::Undo), [""; 0]);
 }
 
-/// The machine went off after the call had been sent once.
+/// The machine was powered off after the call had been sent once.
 #[test]
 fn what_a_node_may_have_settled_before_it_went_off_stays() {
     let settled = Step { settles: true, ..create(1) };
@@ -263,7 +263,7 @@ fn a_node_that_knows_a_later_reign_ends_the_placement() {
 fn a_job_that_is_placed_anew_while_its_old_actor_lives_is_done_once() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.run_until_call();
-    // Another actor of the job: what the old one proposes from here is void.
+    // Place the job again, so that the log rejects the old actor's entries.
     driver.log.apply(Command::Place { reign: driver.log.reign(), job: driver.job });
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();

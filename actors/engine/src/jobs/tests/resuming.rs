@@ -1,4 +1,4 @@
-//! What a new leader does with a job that was under way.
+//! Tests of resuming a running job under a new leader.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::Direction;
@@ -139,7 +139,7 @@ fn another_program_unwinds_what_the_journal_has() {
 #[test]
 fn another_program_lets_the_open_call_end_before_it_unwinds() {
     for ways in [&[][..], &[Way::LostBefore], &[Way::LostAfter]] {
-        // The open call has no undo, so nothing else would make sure of its end.
+        // The open call has no undo, so the rollback alone would not wait for it.
         let mut driver = Driver::of([create(0), write(0), create(1)]);
         driver.world.goes("1.0.1", ways);
         driver.run_until(|effect| match effect {

@@ -1,4 +1,4 @@
-//! Which job runs next.
+//! Tests of the job scheduler.
 
 use gantry_model::config::job_filters::JobFilter;
 use gantry_model::deltas::ConfigDelta;
@@ -30,7 +30,7 @@ fn urgent(priority: i8) -> NewJob {
     job_with(OpCommon { priority, ..OpCommon::default() })
 }
 
-/// A queue and the state that it looks at.
+/// A scheduler and the state that it reads.
 #[derive(Default)]
 struct Queue {
     log: Log,
@@ -61,7 +61,7 @@ impl Queue {
         self.scheduler.ended(job);
     }
 
-    /// A new leader sees the state only.
+    /// Rebuilds the scheduler from the state, as a new leader does.
     fn take_over(&mut self) {
         self.log.take_over();
         self.scheduler = Scheduler::default();
@@ -252,7 +252,7 @@ fn a_new_leader_resumes_what_has_begun_before_anything_else_and_whatever_the_lim
     for job in &begun {
         queue.log.job(JobId(*job), vec![began(0)]);
     }
-    // If these took all places, they might wait for locks of jobs that never get one.
+    // If these took all slots, they might wait for the locks of jobs that never get one.
     let urgent: Vec<u64> = (0..3).map(|_| queue.submit(urgent(-20))).collect();
     queue.take_over();
     assert_eq!(queue.next(2), begun);
@@ -268,7 +268,7 @@ fn a_queued_job_that_becomes_urgent_begins_first() {
     let second = queue.submit(urgent(0));
     let third = queue.submit(urgent(0));
     assert_eq!(queue.next(1), [first]);
-    // One that has been looked at before, and one that has not.
+    // The scheduler has already examined the third job, but not the fourth.
     let fourth = queue.submit(urgent(5));
     queue.scheduler.reprioritize(JobId(third), -5);
     queue.scheduler.reprioritize(JobId(fourth), -10);

@@ -1,4 +1,4 @@
-//! What a logical unit would say: opcodes as lists of steps.
+//! Scripted opcodes: lists of steps that stand in for logical units in tests.
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -16,7 +16,7 @@ use crate::state::tests::sample::{disk, instance, instance_id, instance_name, no
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpScript {
     pub(super) common: OpCommon,
-    /// What its check says; `None` lets it pass.
+    /// The error that the prerequisite check returns, or `None` if the check passes.
     pub(super) refusal: Option<Fault>,
     pub(super) steps: Vec<Step>,
     pub(super) answer: serde_json::Value,
@@ -32,7 +32,8 @@ impl OpScript {
         Self { refusal, ..Self::default() }
     }
 
-    /// Every kind of step: calls with and without undo, changes with and without, a wait.
+    /// One step of every kind: calls and configuration changes, each with and without an undo
+    /// action, and a wait.
     pub(super) fn every_kind() -> Self {
         Self::new([create(0), create(1), write(0), add(1), mark(1, 1), wait(), create(2)])
     }
@@ -47,7 +48,7 @@ fn step(name: String, act: Act, undo: Option<Act>) -> Step {
     Step::new(name, act).undone_by(undo).says(line)
 }
 
-/// Makes a disk; the undo removes it.
+/// Creates a disk. The undo action removes it.
 pub(super) fn create(index: u32) -> Step {
     let undo = call(DiskRemove { disk: volume(index) });
     let owner = instance_name(1);
@@ -55,13 +56,13 @@ pub(super) fn create(index: u32) -> Step {
     step(format!("create disk {index}"), create, Some(undo))
 }
 
-/// Writes to a disk; nothing has to be taken back.
+/// Writes an image to a disk. The step has no undo action.
 pub(super) fn write(index: u32) -> Step {
     let write = DiskWriteImage { disk: volume(index), image: "/image".into() };
     step(format!("write disk {index}"), call(write), None)
 }
 
-/// Adds an instance to the configuration; the undo removes it.
+/// Adds an instance to the configuration. The undo action removes it.
 pub(super) fn add(number: u8) -> Step {
     let add = ConfigDelta::InstanceAdd(Box::new(instance(number)));
     let remove = ConfigDelta::InstanceRemove { instance: instance_id(number) };
@@ -69,7 +70,7 @@ pub(super) fn add(number: u8) -> Step {
     step(format!("add instance {number}"), Act::Config(vec![add]), Some(undo))
 }
 
-/// Marks an instance of this serial as up; nothing has to be taken back.
+/// Marks an instance as up if its serial number is `expected`. The step has no undo action.
 pub(super) fn mark(number: u8, expected: u64) -> Step {
     step(format!("mark instance {number}"), mark_act(number, Some(expected)), None)
 }
@@ -86,14 +87,14 @@ fn set(number: u8, expected: Option<u64>, state: AdminState) -> Act {
     }])
 }
 
-/// Marks an instance as up. Only a cancel takes that back.
+/// Marks an instance as up. The step is rolled back only if the job is canceled.
 pub(super) fn mark_unless_canceled(number: u8) -> Step {
     let name = format!("mark instance {number}");
     let undo = set(number, None, AdminState::Down);
     Step::new(name, mark_act(number, None)).undone_if_canceled(undo)
 }
 
-/// Stops a guest that may take a minute.
+/// Stops a guest with a shutdown timeout of one minute.
 pub(super) fn stop(number: u8) -> Step {
     let stop = InstanceStop {
         instance: instance_id(number),
@@ -105,7 +106,7 @@ pub(super) fn stop(number: u8) -> Step {
     step(format!("stop instance {number}"), call(stop), None)
 }
 
-/// Waits until a node holds the log; goes on with a warning if it does not.
+/// Waits until a node is a Raft member. If that fails, the job continues with a warning.
 pub(super) fn give_log() -> Step {
     step(
         "give the log to node 2".into(),

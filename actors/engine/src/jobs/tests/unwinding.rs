@@ -1,4 +1,4 @@
-//! Taking back.
+//! Tests of rolling back a failed opcode.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::LogKind;
@@ -22,7 +22,7 @@ fn undone(driver: &Driver) -> Vec<(u32, bool)> {
 
 #[test]
 fn a_failure_at_each_step_takes_back_what_is_owed_last_first() {
-    // The calls of the script, and what is owed when each of them fails: 3 is a change.
+    // Each call of the script, with the steps to undo if it fails. Step 3 is a config change.
     let cases: [(u32, &[u32]); 4] = [(0, &[0]), (1, &[1, 0]), (2, &[1, 0]), (6, &[6, 3, 1, 0])];
     for (seq, owed) in cases {
         let mut driver = Driver::new(vec![OpScript::every_kind()]);
@@ -63,7 +63,7 @@ fn an_undo_that_fails_is_said_and_the_others_go_on() {
 #[test]
 fn a_change_that_cannot_be_taken_back_is_said_and_the_others_go_on() {
     let mut unwell = add(1);
-    // Refused by the log: there is no such instance.
+    // The state machine rejects this undo action, because the instance does not exist.
     unwell.undo = Some(mark_act(9, None));
     let mut driver = Driver::of([create(0), unwell, create(1)]);
     driver.world.fails("1.0.2");

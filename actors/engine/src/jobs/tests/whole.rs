@@ -1,4 +1,4 @@
-//! Jobs that go their way: success, dry run, several opcodes.
+//! Tests of the normal path of a job: success, dry runs and multiple opcodes.
 
 use gantry_model::jobs::steps::Direction;
 use gantry_model::opcodes::{JobStatus, OpCommon};

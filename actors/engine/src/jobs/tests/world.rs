@@ -1,4 +1,4 @@
-//! The nodes, as far as a job sees them: what happened, once for each step.
+//! Simulated nodes for job tests. They execute each step at most once and record its result.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,59 +9,59 @@ use gantry_model::rpc::calls::{CallOutcome, NodeCall};
 
 use super::super::CallEnd;
 
-/// How a call goes once; without one it reaches the node and its answer comes back.
+/// A network fault injected into one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// It never leaves.
+    /// The request is never sent.
     NotSent,
-    /// It is lost before the node sees it, and nobody knows.
+    /// The request is lost before it reaches the node. The sender cannot tell.
     LostBefore,
-    /// The node does it, and the answer is lost.
+    /// The node executes the request, but the reply is lost.
     LostAfter,
 }
 
-/// The world. A call that fails leaves its effect there all the same.
+/// The state of all simulated nodes. A call takes effect even if it reports a failure.
 #[derive(Clone, Debug, Default)]
 pub(super) struct World {
     pub(super) disks: BTreeSet<u32>,
-    /// Every effect in order.
+    /// The steps that were executed, in order.
     pub(super) executed: Vec<StepId>,
     /// Every call that was sent, in order.
     pub(super) sent: Vec<StepId>,
-    /// How often the node does not answer to a new reign.
+    /// How many more attempts to install a new master term fail.
     pub(super) deaf: u32,
     results: BTreeMap<StepId, StepResult>,
     ways: BTreeMap<String, VecDeque<Way>>,
     failing: BTreeSet<String>,
-    /// What calls end with that do not end as usual.
+    /// Results that replace the normal result, by step name.
     results_of: BTreeMap<String, StepResult>,
-    /// Steps of which the node always says that another reign has taken over.
+    /// Steps that the node always rejects as coming from an old master term.
     contested: BTreeSet<String>,
     reign: ReignId,
 }
 
 impl World {
-    /// The step of this name (`1.0.2u`) will always fail.
+    /// Makes the named step (for example `1.0.2u`) always fail.
     pub(super) fn fails(&mut self, step: &str) {
         self.failing.insert(step.to_owned());
     }
 
-    /// The step of this name will end so.
+    /// Makes the named step end with `result`.
     pub(super) fn ends(&mut self, step: &str, result: StepResult) {
         self.results_of.insert(step.to_owned(), result);
     }
 
-    /// The node will never do the step of this name: it says that it follows another master.
+    /// Makes the node always reject the named step, as if it followed another master.
     pub(super) fn contests(&mut self, step: &str) {
         self.contested.insert(step.to_owned());
     }
 
-    /// The next calls of the step of this name go these ways.
+    /// Injects `faults` into the next calls of the named step, one fault per call.
     pub(super) fn goes(&mut self, step: &str, ways: &[Way]) {
         self.ways.entry(step.to_owned()).or_default().extend(ways);
     }
 
-    /// The names of all effects of one direction, in order.
+    /// Returns the names of the steps executed in `direction`, in order.
     pub(super) fn effects(&self, direction: Direction) -> Vec<String> {
         let executed = self.executed.iter().filter(|step| step.direction == direction);
         executed.map(ToString::to_string).collect()
@@ -111,7 +111,8 @@ impl World {
         StepResult::Done(CallOutcome::with_notes(vec![format!("did {name}")]))
     }
 
-    /// Nothing of an older reign is begun any more; answers how the step ended.
+    /// Installs a master term, which fences off older terms, and returns the result of `step` if
+    /// the node has executed it.
     pub(super) fn install(
         &mut self,
         reign: ReignId,

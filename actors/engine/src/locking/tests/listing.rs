@@ -1,4 +1,4 @@
-//! What `gnt-debug locks` is told: L23, L74.
+//! Tests of the rows that `gnt-debug locks` shows.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of the lock table, one file per behaviour, and the words they are written in.
+//! Tests of the lock table, one file per behaviour, and their shared helpers.
 //!
 //! Locks are written as `gnt-debug locks` prints them (`node/a`, `node/[lockset]`), changes as
 //! `node/a=x`, `=s` and `=-`: exclusive, shared, released. Effects are compared as lines of text.
@@ -17,7 +17,7 @@ mod reference;
 mod rules;
 mod size;
 
-/// A table that is spoken to in text.
+/// A lock table with a text interface.
 #[derive(Default)]
 struct Desk {
     table: LockTable,
@@ -28,7 +28,7 @@ impl Desk {
         self.table.step(event).iter().map(line).collect()
     }
 
-    /// At priority 0, as attempt 1.
+    /// Acquires locks as attempt 1 with priority 0.
     fn acquire(&mut self, job: u64, changes: &str) -> Vec<String> {
         self.acquire_as(job, 1, 0, changes)
     }

@@ -1,8 +1,9 @@
-//! Every interleaving of three jobs over three locks, with upgrades, early releases, cancellations
-//! and one takeover: nobody waits for ever, nothing is owned twice (design of locks, L24).
+//! Model check of the lock table for deadlocks and mutual exclusion.
 //!
-//! The jobs follow scripts. What a job holds reaches its journal with an effect; a release is in
-//! the journal before the table hears of it; a takeover restores the journals and nothing else.
+//! It explores every interleaving of three scripted jobs over three locks, with upgrades, early
+//! releases, cancellations and one takeover. A job's locks are written to its journal with each
+//! side effect, and a release is journaled before the table learns of it. A takeover restores only
+//! what the journals contain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +16,16 @@ use crate::locking::LockRefusal;
 /// One step of a job.
 #[derive(Clone, Copy, Debug)]
 enum Act {
-    /// Asks for a change of locks.
+    /// Requests lock changes.
     Ask(&'static str),
-    /// Does something to the world, covered by the locks held.
+    /// Performs a side effect under the held locks.
     Effect,
-    /// Gives up or weakens some locks: first in the journal, then here.
+    /// Releases or downgrades locks, first in the journal and then in the table.
     Narrow(&'static str),
 }
 use Act::{Ask, Effect, Narrow};
 
-/// How often a job that is refused begins anew; bounded, so that every path ends.
+/// How often a refused job starts over. The bound makes every path finite.
 const RESTARTS: u8 = 1;
 
 type Locks = Vec<(LockName, LockMode)>;
@@ -42,9 +43,9 @@ struct Job {
     attempt: JobAttempt,
     phase: Phase,
     next: usize,
-    /// What it was told that it holds.
+    /// The locks that the table has reported as granted.
     held: Locks,
-    /// Where it goes on after a takeover, and with which locks.
+    /// The script position and the locks with which the job resumes after a takeover.
     journal: (usize, Locks),
     restarts_left: u8,
     cancelled: bool,
@@ -55,9 +56,9 @@ struct State {
     table: LockTable,
     jobs: Vec<Job>,
     took_over: bool,
-    /// A takeover met somebody who waited.
+    /// Whether a job was waiting when the takeover happened.
     took_over_waiting: bool,
-    /// The table said something that it must not say.
+    /// Describes an effect that the table must never produce.
     surprise: Option<String>,
 }
 
@@ -66,7 +67,7 @@ enum Action {
     Go(usize),
     Cancel(usize),
     TakeOver,
-    /// A message of the attempt before the takeover comes late.
+    /// A message from the attempt before the takeover arrives late.
     Stale(usize),
 }
 
@@ -86,7 +87,7 @@ impl World {
         step(state, event);
     }
 
-    /// The job whose turn it is does what its script says next.
+    /// Runs the next step in the script of job `index`.
     fn go(&self, state: &mut State, index: usize) {
         let job = &mut state.jobs[index];
         let act = self.script(index).get(job.next).copied();
@@ -166,7 +167,7 @@ fn step(state: &mut State, event: LockEvent) {
     }
 }
 
-/// A new leader: an empty table, the journals, and jobs placed anew.
+/// Simulates a new leader: an empty table, restored from the journals for new attempts of the jobs.
 fn take_over(state: &mut State) {
     state.took_over = true;
     state.took_over_waiting = state.jobs.iter().any(|job| job.phase == Phase::Waiting);
@@ -185,7 +186,7 @@ fn take_over(state: &mut State) {
     }
 }
 
-/// The table must refuse it; nothing else may come of it.
+/// Sends a request from an old attempt. The table must refuse it and stay unchanged.
 fn stale(state: &mut State, index: usize) {
     let event = LockEvent::Acquire {
         job: id(index),
@@ -230,7 +231,7 @@ impl Model for World {
                 Phase::Waiting => actions.push(Action::Cancel(index)),
                 Phase::Done => {}
             }
-            // Of a job that has nothing the table knows nothing; there the lock actor refuses.
+            // The table forgets jobs without locks. The lock actor rejects their late messages.
             if state.took_over && state.table.held(id(index)).next().is_some() {
                 actions.push(Action::Stale(index));
             }
@@ -280,7 +281,7 @@ impl Model for World {
     }
 }
 
-/// From every waiting job all ways lead to jobs that can go on.
+/// Whether the wait-for graph is acyclic, so that every path ends at a job that can run.
 fn no_circle(state: &State) -> bool {
     let ids = (0..state.jobs.len()).map(id);
     let mut left: BTreeSet<JobId> = ids.filter(|job| state.table.is_waiting(*job)).collect();
@@ -374,8 +375,8 @@ fn three_who_upgrade_and_downgrade_one_lock() {
     ]);
 }
 
-/// The rule that releases and downgrades are journalled first is not the table's to keep. Without
-/// it a takeover finds two owners, and the table says so instead of installing them.
+/// The caller must journal releases and downgrades first. If it does not, a takeover finds two
+/// conflicting owners, and the table reports the conflict instead of restoring both.
 // covers: L22 L75
 #[test]
 fn a_downgrade_that_is_not_in_the_journal_is_found_out() {

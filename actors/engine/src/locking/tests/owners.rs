@@ -1,4 +1,4 @@
-//! Attempts, withdrawals, takeovers, the end of a job: L11, L16, L17, L22, L65, L75.
+//! Tests of attempts, withdrawals, takeovers and the end of a job.
 
 use gantry_model::errors::FaultCode;
 

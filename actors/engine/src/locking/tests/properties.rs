@@ -1,4 +1,4 @@
-//! What is true after any sequence of events, legal or not: L10, L12, L13, L16, L17, L24, L70, L73.
+//! Property tests: invariants of the lock table after any sequence of events, valid or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ const JOBS: u64 = 6;
 const EVENTS: usize = 60;
 const CASES: u32 = 400;
 
-/// Which locks and how many jobs a sequence of events is about.
+/// The locks and jobs from which events are generated.
 #[derive(Clone, Copy)]
 struct Field {
     locks: &'static [&'static str],
@@ -36,7 +36,7 @@ const WIDE: Field = Field {
     n_changes_max: 3,
 };
 
-/// So little that jobs meet all the time, and upgrade against each other.
+/// So few locks that jobs contend all the time and their upgrades collide.
 const NARROW: Field =
     Field { locks: &["node/[lockset]", "node/a", "node/b"], n_jobs: 3, n_changes_max: 1 };
 
@@ -52,12 +52,12 @@ fn any_change() -> impl Strategy<Value = LockChange> {
     prop_oneof![5 => any_mode().prop_map(LockChange::Hold), 1 => Just(LockChange::Release)]
 }
 
-/// Mostly the first attempt, so that jobs live long enough to meet.
+/// Mostly the first attempt, so that jobs live long enough to contend.
 fn any_attempt() -> impl Strategy<Value = JobAttempt> {
     prop_oneof![30 => Just(JobAttempt(1)), 1 => Just(JobAttempt(2))]
 }
 
-/// In both fields, as they are found to break different things.
+/// Uses both universes, because they have exposed different bugs.
 fn any_events() -> impl Strategy<Value = Vec<LockEvent>> {
     prop_oneof![vec(any_event(WIDE), 1..EVENTS), vec(any_event(NARROW), 1..EVENTS)]
 }
@@ -95,7 +95,7 @@ fn settings() -> ProptestConfig {
     ProptestConfig { cases: CASES, failure_persistence: None, ..ProptestConfig::default() }
 }
 
-/// The table, the reference, and requests that have no answer yet.
+/// The real table, the reference model, and the requests that have no answer yet.
 #[derive(Default)]
 struct Pair {
     table: LockTable,
@@ -108,7 +108,7 @@ impl Pair {
         self.table.held(job).map(|(name, mode)| (name.clone(), mode)).collect()
     }
 
-    /// Both do the event; they must say the same and hold the same.
+    /// Applies the event to both tables, which must produce the same effects and state.
     fn step(&mut self, event: &LockEvent) -> Vec<LockEffect> {
         let effects = self.table.step(event.clone());
         let mut real: Vec<Said> = effects.iter().map(said).collect();
@@ -124,7 +124,7 @@ impl Pair {
         effects
     }
 
-    /// Whoever waits has somebody in the way, and only such who are.
+    /// Checks that every waiter has blockers, and that only real blockers are reported.
     fn check_blockers(&self) {
         for job in (1..=JOBS).map(JobId) {
             let blockers = self.table.blockers(job);
@@ -149,7 +149,7 @@ impl Pair {
         }
     }
 
-    /// From every waiting job all ways lead to jobs that do not wait.
+    /// Checks that the wait-for graph is acyclic.
     fn check_no_circle(&self) {
         let mut left = self.reference.waiting();
         while !left.is_empty() {
@@ -160,7 +160,7 @@ impl Pair {
         }
     }
 
-    /// What is waited for is not below what is held.
+    /// Checks that no job waits for a lock below one that it holds.
     fn check_order(&self) {
         let position = |name: &LockName| (*name == lock("cluster/config"), name.clone());
         for job in self.reference.waiting() {
@@ -191,7 +191,7 @@ impl Pair {
         assert_eq!(pending, wanted.collect());
     }
 
-    /// Each acquisition is answered once, and is waiting exactly as long as it is not.
+    /// Checks that each request is answered once, and that it is pending until then.
     fn check_answers(&mut self, event: &LockEvent, effects: &[LockEffect]) {
         if let LockEvent::Acquire { job, attempt, .. }
         | LockEvent::AcquireFree { job, attempt, .. }
@@ -224,8 +224,8 @@ impl Pair {
     }
 }
 
-/// Nobody gets past a waiting job without being more urgent, or holding what one at least as
-/// urgent as that job waits for, directly or not.
+/// Checks that a job overtakes a waiter only if it has a better priority, or if it blocks,
+/// directly or transitively, a job whose priority is at least as good as the waiter's.
 fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
     let after = &pair.reference;
     for effect in effects {
@@ -261,7 +261,7 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
     }
 }
 
-/// Nothing is had by halves: what a job holds changes only by an event that says so.
+/// Checks that requests are atomic: a job's locks change only through a grant or its own event.
 fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
     for job in (1..=JOBS).map(JobId) {
         let was = before.held(job);
@@ -279,7 +279,7 @@ fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[Lo
         };
         match granted {
             Some(held) => assert_eq!(held.into_iter().collect::<Held>(), is),
-            // Given up by the job itself: released, restored, or a newer attempt came.
+            // The job dropped its own locks through a release, a restore or a newer attempt.
             None if asked.is_some_and(|(of, attempt)| {
                 let newer = attempt.is_none_or(|attempt| attempt > before.attempt(job));
                 of == job && (newer || matches!(event, LockEvent::Restore { .. }))
@@ -317,7 +317,7 @@ proptest! {
         for event in &events {
             pair.step(event);
         }
-        // Each round ends everybody who does not wait, so each brings at least one of the rest on.
+        // Each round ends all running jobs, which must unblock at least one waiter.
         for _ in 0..=JOBS {
             let waiting = pair.reference.waiting();
             let able: BTreeSet<JobId> = pair.reference.jobs().collect();

@@ -1,4 +1,4 @@
-//! Who is next: L18, L24, L60, L62, L63, L70, L73.
+//! Tests of the order in which waiting requests are granted.
 
 use super::*;
 
@@ -97,7 +97,7 @@ fn a_holder_does_not_pass_those_who_wait_for_others() {
     assert_eq!(desk.acquire(3, "node/a=s"), ["3 waits for 2"], "its instance is of no matter");
 }
 
-/// Two jobs ahead in two queues, each waiting for the job behind the other one.
+/// Jobs 1 and 2 each head one queue and wait for the job that joins the other queue.
 // covers: L24
 #[test]
 fn two_queues_do_not_lock_each_other() {

@@ -1,5 +1,5 @@
-//! A second lock table, as simple as possible and as slow as it likes: it keeps requests as they
-//! came and computes everything anew from the rules. The real one has to agree with it.
+//! A reference model of the lock table, simple and slow. It stores requests unchanged and
+//! recomputes everything from the rules. The real table must agree with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ struct Job {
     pending: Option<(i8, Vec<(LockName, LockChange)>)>,
 }
 
-/// What can be compared of an effect without deciding how it is computed.
+/// The implementation-independent part of an effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Said {
     Granted(JobId, JobAttempt, Vec<(LockName, LockMode)>),
@@ -28,7 +28,7 @@ pub(super) fn said(effect: &LockEffect) -> Said {
     match effect {
         LockEffect::Granted { job, attempt, held } => Said::Granted(*job, *attempt, held.clone()),
         LockEffect::Refused { job, attempt, reason } => {
-            // Of several reasons or jobs any may be named.
+            // If several locks or jobs are at fault, the error may name any of them.
             let reason = format!("{reason:?}");
             let kind = reason.split([' ', '{']).next().unwrap_or_default();
             Said::Refused(*job, *attempt, kind.to_owned())
@@ -123,7 +123,7 @@ impl Reference {
         Some((self.jobs.get(&job)?.pending.as_ref()?.0, job))
     }
 
-    /// Who holds what a job wants.
+    /// Returns the jobs that hold a lock that conflicts with the job's request.
     pub(super) fn holders(&self, job: JobId) -> BTreeSet<JobId> {
         let wants = self.wants(job);
         let holds = |held: &Held| {
@@ -135,7 +135,7 @@ impl Reference {
         others.map(|(id, _)| *id).collect()
     }
 
-    /// Whether following holders from one waiting job leads to another job.
+    /// Whether `from` waits for a lock held by `to`, directly or transitively.
     pub(super) fn waits_for(&self, from: JobId, to: JobId) -> bool {
         let mut seen = BTreeSet::new();
         let mut next = vec![from];
@@ -152,7 +152,7 @@ impl Reference {
         false
     }
 
-    /// The most urgent of the job and all that wait for it.
+    /// Returns the best rank among the job and all jobs that wait for it.
     pub(super) fn urgency(&self, job: JobId) -> Option<Rank> {
         let heard = self.waiting().into_iter().filter(|other| self.waits_for(*other, job));
         heard
@@ -162,7 +162,7 @@ impl Reference {
             .filter(|_| self.jobs.get(&job).is_some_and(|job| job.pending.is_some()))
     }
 
-    /// Who waits, is more urgent, and wants what is in the way of what the job wants.
+    /// Returns the conflicting waiters that are ahead of the job in the queue.
     pub(super) fn ahead(&self, job: JobId) -> BTreeSet<JobId> {
         let wants = self.wants(job);
         let urgency = self.urgency(job);

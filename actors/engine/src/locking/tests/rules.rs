@@ -1,4 +1,4 @@
-//! What may be asked for and what is in the way of what: L1–L16, L20, L21, L7.
+//! Tests of request validation and lock conflicts.
 
 use gantry_model::errors::FaultCode;
 

@@ -1,4 +1,4 @@
-//! Large requests and long queues: section "what it costs" of the module.
+//! Tests with large requests and long queues. See "Cost" in the `locking` module.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How the disks of an instance are, as its nodes say (rows S66, D85).
+//! Query fields for the health of an instance's disks, as reported by its nodes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::super::picture::Picture;
 use super::super::table::{Column, column, list, text};
 use crate::state::ClusterState;
 
-/// `None` if the node does not report.
+/// Returns each disk with its problem, if any. Returns `None` if the primary node is not connected.
 pub(super) fn troubles<'a>(
     state: &'a ClusterState,
     picture: &'a Picture,
@@ -35,7 +35,7 @@ pub(super) fn troubles<'a>(
     }))
 }
 
-/// Adds what only the log knows: a replica that is not running reports nothing.
+/// Adds the problems that only the replicated state knows, since a stopped replica reports nothing.
 fn with_log(
     state: &ClusterState,
     instance: &Instance,
@@ -58,7 +58,8 @@ fn with_log(
     }
 }
 
-/// The running instances whose replicas are cut off from each other, although both nodes report.
+/// Returns the running instances whose replicas are disconnected from each other although the
+/// master can reach both nodes.
 #[must_use]
 pub fn cut_off_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
     let reports = |node| {

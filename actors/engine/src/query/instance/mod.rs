@@ -1,9 +1,9 @@
-//! Columns of instances (X50), and rows by name.
+//! Query fields of instances, and lookup of instances by name.
 //!
-//! What a column says is in the file of its subject; every table of columns is listed here. Beyond
-//! Ganeti's fields there are `disk.modes` and `disk.logical_ids`, which `gnt-instance info` shows
-//! and Ganeti answers in another way. Parameters of hypervisors that are not there yet have their
-//! columns, as they have in a Ganeti that has none of these enabled, without a value.
+//! The columns are defined in one file per subject and listed here. In addition to Ganeti's fields
+//! there are `disk.modes` and `disk.logical_ids` for `gnt-instance info`, which Ganeti obtains in
+//! another way. The parameters of hypervisors that are not implemented yet have columns without
+//! values, as in a Ganeti cluster on which those hypervisors are not enabled.
 
 mod health;
 mod params;
@@ -44,7 +44,7 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
     ],
 };
 
-/// The instances that should run, and do not as their nodes say.
+/// Returns the instances that should be running but that their nodes report as down.
 #[must_use]
 pub fn down_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
     let jobs = BTreeMap::new();
@@ -55,20 +55,20 @@ pub fn down_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<Insta
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
 }
 
-/// What nodes report against an instance. Lists show the same.
+/// The problems that nodes report for an instance. Queries show the same information.
 #[derive(Clone, Debug)]
 pub struct Condition<'a> {
-    /// It should run and does not: `ERROR_down`.
+    /// The instance should be running but is not (`ERROR_down`).
     pub is_down: bool,
-    /// It runs and should not: `ERROR_up`.
+    /// The instance is running but should not be (`ERROR_up`).
     pub is_unwanted: bool,
-    /// Other nodes than its primary that run it.
+    /// The nodes other than the primary that run the instance.
     pub wrong_nodes: Vec<NodeUuid>,
-    /// Its disks that are not healthy.
+    /// The unhealthy disks.
     pub troubles: Vec<(&'a Disk, DiskTrouble)>,
 }
 
-/// The condition of an instance. Nothing is held against it that no connected node reports.
+/// Returns the problems of an instance. Only reports from connected nodes count.
 #[must_use]
 pub fn condition<'a>(
     state: &'a ClusterState,

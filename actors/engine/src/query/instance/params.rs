@@ -1,4 +1,4 @@
-//! Its parameters: filled from the cluster's defaults, its own, and one by one.
+//! Query fields for instance parameters: effective values, custom values and single parameters.
 
 use gantry_model::config::Instance;
 use gantry_model::params::{
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::table::{Column, column};
 use crate::state::ClusterState;
 
-/// Its backend parameters.
+/// Returns the effective backend parameters of an instance.
 pub(super) fn beparams(state: &ClusterState, instance: &Instance) -> BackendParams {
     match &state.cluster {
         Some(cluster) => instance.beparams.over(&cluster.beparams),
@@ -18,7 +18,7 @@ pub(super) fn beparams(state: &ClusterState, instance: &Instance) -> BackendPara
     }
 }
 
-/// The parameters that it runs with under its hypervisor.
+/// Returns the effective hypervisor parameters of an instance.
 pub(super) fn hvparams(state: &ClusterState, instance: &Instance) -> HvParams {
     match &state.cluster {
         Some(cluster) => cluster.hvparams_of(instance),
@@ -26,20 +26,20 @@ pub(super) fn hvparams(state: &ClusterState, instance: &Instance) -> HvParams {
     }
 }
 
-/// Parameters by name.
+/// Returns the parameters as a JSON object.
 fn object<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Cell {
     let json = |(name, value): (&str, ParamRef<'_>)| (name.to_owned(), json!(value));
     Cell::Value(Value::Object(values.into_iter().map(json).collect()))
 }
 
-/// Without those that only the cluster has, as in Ganeti.
+/// Removes the parameters that only exist at cluster level, as in Ganeti.
 fn of_instances<'a>(
     values: Vec<(&'static str, ParamRef<'a>)>,
 ) -> Vec<(&'static str, ParamRef<'a>)> {
     values.into_iter().filter(|(name, _)| !CLUSTER_ONLY.contains(name)).collect()
 }
 
-/// The backend parameters that are set.
+/// Returns the backend parameters that are set on the instance itself.
 fn own_beparams(instance: &Instance) -> Cell {
     let all = serde_json::to_value(&instance.beparams).expect("plain values are JSON");
     Cell::Value(match all {
@@ -48,7 +48,7 @@ fn own_beparams(instance: &Instance) -> Cell {
     })
 }
 
-/// One backend parameter.
+/// Returns one effective backend parameter.
 fn be(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     let filled = beparams(state, instance);
     let mut all = BackendParams::SPECS.iter().zip(filled.values());
@@ -56,8 +56,8 @@ fn be(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     found.map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }
 
-/// One hypervisor parameter, unless this hypervisor does not have it. Looked up, not filled in: a
-/// list of one column would otherwise copy all parameters of every instance.
+/// Returns one effective hypervisor parameter, if the instance's hypervisor has it. It is looked up
+/// directly, because merging would copy all parameters of every instance for a single column.
 fn hv(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     if let Some(own) = instance.hvparams.get(name) {
         return Cell::Value(json!(own));
@@ -68,7 +68,7 @@ fn hv(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     found.next().map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }
 
-/// `by_name!(be: "name", "Title", Kind; … hv: …)`: a column for each parameter.
+/// `by_name!(be: "name", "Title", Kind; … hv: …)` defines a column for each parameter.
 macro_rules! by_name {
     (be: $($be:literal, $be_title:literal, $be_kind:ident;)*
      hv: $($hv:literal, $hv_title:literal, $hv_kind:ident;)*) => {

@@ -1,4 +1,4 @@
-//! Its disks and network interfaces: as lists, and by index.
+//! Query fields for an instance's disks and NICs, both as lists and by index.
 
 use gantry_model::config::{Disk, Instance, Nic, NicMode, NicParams};
 use gantry_model::query::{Cell, FieldKind};
@@ -15,13 +15,13 @@ fn of_nics(instance: &Instance, value: fn(&Nic) -> Value) -> Cell {
     list(instance.nics.iter().map(value))
 }
 
-/// What names the disk in its storage, in Ganeti's form.
+/// Returns the ID of the disk in its storage backend, in Ganeti's `logical_id` format.
 fn logical_id(disk: &Disk) -> Value {
     let parts: Vec<String> = disk.location.id().into_iter().map(|(_, part)| part).collect();
     if parts.is_empty() { Value::Null } else { json!(parts) }
 }
 
-/// How the primary node connects an interface.
+/// Returns the effective parameters of a NIC on the instance's primary node.
 fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams {
     match state.defaults_on(instance.primary) {
         Some(defaults) => defaults.nic_parameters(nic),
@@ -33,17 +33,17 @@ fn network_name(state: &ClusterState, nic: &Nic) -> Option<String> {
     state.networks.get(&nic.network?).map(|network| network.name.to_string())
 }
 
-/// A parameter of each interface.
+/// Lists one effective parameter for each NIC.
 fn of_nicparams(state: &ClusterState, instance: &Instance, value: fn(NicParams) -> Value) -> Cell {
     list(instance.nics.iter().map(|nic| value(nicparams(state, instance, nic))))
 }
 
-/// The link of an interface on a bridge; nothing of another.
+/// Returns the link if the NIC is bridged.
 fn bridge(params: NicParams) -> Option<String> {
     (params.mode == NicMode::Bridged).then_some(params.link)
 }
 
-/// The parameters that an interface has of its own.
+/// Returns the parameters that are set on the NIC itself.
 fn own_nicparams(nic: &Nic) -> Value {
     serde_json::to_value(&nic.nicparams).expect("a struct of plain values is JSON")
 }
@@ -196,7 +196,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     ),
 ];
 
-/// `by_index!(disks 0 "1st", …; nics 0 "1st", …)`: the columns of each of them.
+/// `by_index!(disks 0 "1st", …; nics 0 "1st", …)` defines the columns of each disk and NIC.
 macro_rules! by_index {
     (disks $($d:literal $dth:literal),*; nics $($n:literal $nth:literal),*) => {
         &[
@@ -256,7 +256,7 @@ macro_rules! by_index {
     };
 }
 
-/// As many of each as Ganeti has fields for (X50).
+/// The columns for as many disks and NICs as Ganeti has fields for.
 pub(super) const BY_INDEX: &[Column<Instance>] = by_index!(
     disks
     0 "1st", 1 "2nd", 2 "3rd", 3 "4th",

@@ -1,4 +1,4 @@
-//! What an instance is, where it is, and what it does now.
+//! Query fields for an instance's identity, placement and status.
 
 use gantry_model::config::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::ids::NodeUuid;
@@ -13,7 +13,8 @@ use super::super::table::{Column, Live, column, flag, list, number, text};
 use super::params::{beparams, hvparams};
 use crate::state::{ClusterState, is_busy};
 
-/// Why the primary node, which is connected, cannot say what the guest does.
+/// Returns why the primary node cannot read the guest's state, if that node is connected and
+/// online.
 fn unreadable<'a>(
     state: &ClusterState,
     live: Live<'a>,
@@ -24,7 +25,7 @@ fn unreadable<'a>(
     node.unreadable.get(&instance.uuid).filter(|_| online)
 }
 
-/// What the primary node says of the guest: `Err` is why it cannot be said.
+/// Returns the primary node's report on the guest, or the cell to show if none is available.
 fn guest<'a>(
     state: &ClusterState,
     live: Live<'a>,
@@ -41,8 +42,8 @@ fn guest<'a>(
     }
 }
 
-/// Which nodes run the guest though it is not at home there. What a node said before it went away
-/// does not count, nor what is left of a guest that has ended or moved away.
+/// Returns the nodes other than the primary that run the guest. Reports from disconnected nodes do
+/// not count, nor do the leftovers of a guest that has shut down or migrated away.
 pub(super) fn wrong_nodes(
     state: &ClusterState,
     live: Live<'_>,
@@ -69,8 +70,8 @@ pub(super) fn wrong_nodes(
     others.copied().filter(move |place| online(place) && runs(place))
 }
 
-/// Whether its user may shut it down: the cluster must allow that (X51), and so must the parameter
-/// of a hypervisor that has one (H51).
+/// Whether a shutdown from inside the guest is allowed. It needs `user_shutdown` on the cluster,
+/// and on the instance too if its hypervisor has that parameter.
 fn may_end(state: &ClusterState, instance: &Instance) -> bool {
     state.cluster.as_ref().is_none_or(|cluster| {
         let own = || cluster.hvparams_of(instance);
@@ -78,8 +79,8 @@ fn may_end(state: &ClusterState, instance: &Instance) -> bool {
     })
 }
 
-/// Whether the last that was seen of its present start is that its user shut it down: nothing is
-/// left of such a guest once its node's daemon has restarted.
+/// Whether the last recorded event of the current run is a shutdown from inside the guest. The
+/// node no longer reports such a guest after its daemon restarts.
 fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
     let is_its_end = state.last_transition(instance.uuid).is_some_and(|last| {
         last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
@@ -87,8 +88,8 @@ fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
     is_its_end && may_end(state, instance)
 }
 
-/// The last that was done to its guest past the master, as long as that says something of the guest
-/// there is: a job that has started the instance anew has made it history.
+/// Returns the last local override of the guest, if it still applies. It stops applying once a job
+/// has started the instance again.
 fn local_act<'a>(live: Live<'a>, instance: &Instance) -> Option<(NodeUuid, &'a LocalAct)> {
     let (place, act) = live.picture.last_local_act(instance.uuid)?;
     let guest = live.picture.node(place).and_then(|node| node.guests.get(&instance.uuid));
@@ -96,8 +97,8 @@ fn local_act<'a>(live: Live<'a>, instance: &Instance) -> Option<(NodeUuid, &'a L
     (is_of_it || guest.is_some_and(|guest| guest.epoch == act.epoch)).then_some((place, act))
 }
 
-/// Whether a guest is one that was started past the master, of a start that the log has passed
-/// since: it runs, and is not the instance's.
+/// Whether the guest was started by a local override whose epoch has since been superseded. Such a
+/// guest is running but no longer belongs to the instance.
 fn is_passed(live: Live<'_>, instance: &Instance, guest: &GuestReport) -> bool {
     let was_started = |act: &LocalAct| {
         (act.instance, act.epoch, act.kind) == (instance.uuid, guest.epoch, LocalActKind::Start)
@@ -106,7 +107,7 @@ fn is_passed(live: Live<'_>, instance: &Instance, guest: &GuestReport) -> bool {
         && live.picture.local_acts(instance.primary).iter().any(was_started)
 }
 
-/// What was done past the master, as a document.
+/// Returns the last local override as a JSON object.
 fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     let Some((place, act)) = local_act(live, instance) else { return Cell::Unavailable };
     let node = state.nodes.get(&place).map_or_else(|| place.to_string(), |n| n.name.to_string());
@@ -120,7 +121,7 @@ fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> 
     }))
 }
 
-/// The status of an instance; `None` if it cannot be found out, for which Ganeti has no word.
+/// Returns the status of an instance, or `None` if it is unknown. Ganeti has no status for that.
 pub(super) fn status(
     state: &ClusterState,
     live: Live<'_>,
@@ -144,7 +145,7 @@ pub(super) fn status(
         {
             down_status(instance, false)
         }
-        // Nobody wants this start of it to run.
+        // This run of the guest has been superseded and should not be running.
         Ok(Some(report)) if is_passed(live, instance, report) => InstanceStatus::ErrorUp,
         Ok(Some(_)) => match instance.admin_state {
             AdminState::Up => InstanceStatus::Running,
@@ -155,7 +156,7 @@ pub(super) fn status(
     Some(status)
 }
 
-/// The status according to what the previous master has recorded.
+/// Returns the status according to what the previous master recorded.
 fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
     let last = state.last_transition(instance.uuid).and_then(|last| last.state);
     match (last.is_some_and(|last| !last.is_over()), instance.admin_state) {
@@ -165,7 +166,8 @@ fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
     }
 }
 
-/// The status of an instance whose guest does not run; `by_user` if its user shut it down.
+/// Returns the status of an instance whose guest is not running. `by_user` means that it was shut
+/// down from inside.
 fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
     match instance.admin_state {
         AdminState::Up if by_user => InstanceStatus::UserDown,
@@ -175,7 +177,7 @@ fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
     }
 }
 
-/// What is wrong with it beyond its status.
+/// Returns an explanation of the instance's problem, to supplement its status.
 fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     if let Some(guest) = unreadable(state, live, instance) {
         return text(guest.reason.clone());
@@ -195,8 +197,8 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     }
 }
 
-/// Whether an instance should run, and its node says that it does not. One that was stopped past
-/// the master stays so until somebody starts it.
+/// Whether an instance should be running but its node reports it as down. This excludes an instance
+/// that a local override stopped, which stays down until it is started explicitly.
 pub(super) fn is_down(state: &ClusterState, live: Live<'_>, instance: &Instance) -> bool {
     let ends = |report: &GuestReport| report.state.is_over();
     if instance.admin_state != AdminState::Up
@@ -209,7 +211,7 @@ pub(super) fn is_down(state: &ClusterState, live: Live<'_>, instance: &Instance)
     !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
-/// What became of its guest, newest first, as documents.
+/// Returns the guest's state transitions as JSON objects, newest first.
 fn events(state: &ClusterState, instance: &Instance) -> Cell {
     let past = state.guests.get(&instance.uuid);
     let event = |event: &Transition| {
@@ -238,8 +240,8 @@ fn of_guest(
     }
 }
 
-/// Whether the guest can move while it runs: its hypervisor can do that, and nobody wants it to be
-/// restarted instead.
+/// Whether the guest can be migrated live: its disks and hypervisor support that, and
+/// `always_failover` is not set.
 fn migrates(
     state: &ClusterState,
     live: Live<'_>,
@@ -258,7 +260,7 @@ fn node_name(state: &ClusterState, instance: &Instance) -> Cell {
     state.nodes.get(&instance.primary).map_or(Cell::NoData, |node| text(node.name.as_str()))
 }
 
-/// Something of each secondary node; there is one at most.
+/// Lists a value for each secondary node. There is at most one.
 fn of_secondaries(
     state: &ClusterState,
     instance: &Instance,
@@ -268,7 +270,7 @@ fn of_secondaries(
     list(nodes.filter_map(|node| value(node)))
 }
 
-/// The same of its group.
+/// Lists a value for the group of each secondary node.
 fn of_secondary_groups(
     state: &ClusterState,
     instance: &Instance,
@@ -285,7 +287,7 @@ fn group(state: &ClusterState, instance: &Instance, value: fn(&NodeGroup) -> Str
     }
 }
 
-/// How its console is reached, while it runs.
+/// Returns the console information if the guest is running.
 fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     match guest(state, live, instance) {
         Ok(Some(report)) if report.state != GuestState::Shutdown => {
@@ -296,8 +298,9 @@ fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     }
 }
 
-/// How a running guest's console is reached, as Ganeti describes it (row R34): its display if that
-/// has a TCP port, or else the command, because only the daemon talks to a serial console.
+/// Describes how to reach a running guest's console, in Ganeti's format. This is the VNC or SPICE
+/// display if it has a TCP port. Otherwise it is a message that names the command to use, because
+/// only the daemon can connect to a serial console.
 #[must_use]
 pub fn console_of(state: &ClusterState, instance: &Instance) -> serde_json::Value {
     let params = hvparams(state, instance);
@@ -410,7 +413,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "InstanceStateSource",
         Text,
         "Who last changed the desired state of the instance",
-        // What a guest does by itself is seen in its status and changes nothing that is desired.
+        // A shutdown from inside the guest shows in the status and never changes the desired state.
         |_, _, _| text("admin")
     ),
     column!("disks_active", "DisksActive", Bool, "Desired state of instance disks", |_, _, i| {

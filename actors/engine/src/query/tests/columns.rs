@@ -1,4 +1,4 @@
-//! Every column of every resource, and names that do not exist.
+//! Tests of every column of every resource, and of unknown names.
 
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
@@ -22,12 +22,12 @@ use crate::state::tests::sample::{
     began, disk, group, instance, instance_id, new_job, node, node_id,
 };
 
-/// Columns of which there is one for each disk, interface or parameter.
+/// Whether a column exists once per disk, NIC or parameter.
 fn is_one_of_many(name: &str) -> bool {
     name.contains('/')
 }
 
-/// All columns of one row against what they should be; fails for a column that is not expected.
+/// Compares all columns of one row with `expected`. An unexpected column fails the test.
 fn check(view: &View, resource: Resource, name: &str, expected: &Value) {
     let table = view.table(resource, &[], &[name]);
     let values = table.fields.iter().zip(&table.rows[0]).map(|(field, cell)| {
@@ -44,7 +44,7 @@ fn check(view: &View, resource: Resource, name: &str, expected: &Value) {
     assert!(table.unknown_fields.is_empty());
 }
 
-/// Two objects as one; a literal can only be so long.
+/// Merges two JSON objects, because `json!` limits the size of a literal.
 fn both(mut first: Value, second: Value) -> Value {
     let (Value::Object(first_entries), Value::Object(second)) = (&mut first, second) else {
         panic!("objects");
@@ -115,7 +115,7 @@ fn columns_of_an_instance() {
     expected["local_act"] = json!("(unavail)");
     expected["events"] = json!([]);
     expected["live_migration"] = json!(false);
-    // It has no interfaces, so nothing is listed of any.
+    // The instance has no NICs, so all lists of NIC values are empty.
     for of_all_interfaces in [
         "nic.ips",
         "nic.names",
@@ -224,7 +224,7 @@ fn columns_of_a_node() {
         "serial_no": 1,
         "uuid": node_id(1).to_string(),
     });
-    // One more would be too much for the macro.
+    // More entries would exceed the recursion limit of `json!`.
     expected["witness"] = json!(false);
     expected["last_totals"] = json!({"ctotal": 4, "dtotal": 10_000, "mnode": 512, "mtotal": 4096});
     check(&with_instance(), Resource::Node, "node1", &expected);

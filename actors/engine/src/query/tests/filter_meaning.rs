@@ -1,4 +1,4 @@
-//! Filters against a second, naive reading of the same rules, on random values.
+//! Property tests that compare filters with a naive reference implementation on random rows.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn check(filter: &Filter, row: &Row) -> Result<bool, ()> {
     check.wants(&|column| row[*column].clone()).map_err(drop)
 }
 
-/// The same, read off the rules one by one, with texts for operators and no check before.
+/// The reference implementation: it evaluates the JSON form directly, without type-checking first.
 fn naive(filter: &Value, row: &Row) -> Result<bool, ()> {
     let parts = filter.as_array().ok_or(())?;
     let operator = parts[0].as_str().ok_or(())?;
@@ -153,8 +153,8 @@ proptest! {
         let serial = serde_json::to_value(&filter).expect("encodes");
         match check(&filter, &row) {
             Ok(wants) => prop_assert_eq!(naive(&serial, &row), Ok(wants), "{}", serial),
-            // It may be refused without a row that shows why, so the naive reading may not notice;
-            // it must be refused there as well when every condition is looked at.
+            // The type check can reject a filter that the reference accepts for this row. In that
+            // case one of the conditions must really have a type error.
             Err(()) => prop_assert!(unsuitable(&filter), "{} {:?}", serial, row),
         }
     }
@@ -169,7 +169,7 @@ proptest! {
     }
 }
 
-/// Whether one of the conditions cannot be asked of some value of its field.
+/// Whether a condition uses an operator that some value of its field does not support.
 fn unsuitable(filter: &Filter) -> bool {
     let is = |field: &str, fields: &[&str]| fields.contains(&field);
     match filter {

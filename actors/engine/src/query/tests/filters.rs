@@ -1,4 +1,4 @@
-//! Filters over the tables of all resources.
+//! Tests of filters on the tables of all resources.
 
 use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::view::{View, guest};
 use crate::state::tests::sample::{disk, instance, new_job, node, node_id};
 
-/// web1 runs; web2 and web10.example do not; node4 is offline.
+/// web1 is running, web2 and web10.example are not, and node4 is offline.
 fn cluster() -> View {
     let mut view = View::new();
     let mut first = instance(1);
@@ -167,7 +167,7 @@ fn what_does_not_suit_a_field_is_refused_by_name() {
         let text = refused(Resource::Instance, &filter);
         assert!(text.starts_with("filter: ") && text.contains(expected), "{filter}: {text}");
     }
-    // In Ganeti's words.
+    // The message is Ganeti's.
     let unknown = refused(Resource::Instance, &json!(["?", "colour"]));
     assert_eq!(unknown, "Can't find field named 'colour'");
 }

@@ -1,4 +1,4 @@
-//! Tables that do not fit one answer, and questions that no honest command asks.
+//! Tests of pagination and of oversized queries.
 
 use gantry_model::config::Instance;
 use gantry_model::errors::FaultCode;
@@ -31,13 +31,13 @@ fn add(view: &mut View, number: u128) {
     view.log.state.instances.insert(instance.uuid, instance.into());
 }
 
-/// The part that begins there.
+/// Fetches the page that starts at `from`.
 fn part(view: &View, fields: &[String], names: &[String], from: Option<&TablePlace>) -> Table {
     let asked = Asked { resource: Resource::Instance, fields, names, filter: None, from };
     view.answer(asked).expect("a part")
 }
 
-/// All parts, as a client asks for them.
+/// Fetches all pages, as a client does.
 fn parts(view: &View, fields: &[String], names: &[String]) -> Vec<Table> {
     let mut parts = vec![part(view, fields, names, None)];
     while let Some(from) = parts.last().and_then(|last| last.rest.clone()) {

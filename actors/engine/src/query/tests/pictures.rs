@@ -1,4 +1,4 @@
-//! The picture of the nodes: gaps, repetitions, restarts.
+//! Tests of the observed state: gaps, duplicate events and daemon restarts.
 
 use std::collections::BTreeMap;
 
@@ -115,8 +115,8 @@ fn a_guest_is_found_wherever_it_was_seen() {
     assert!(picture.node(node_id(2)).is_none());
 }
 
-/// What a node's daemon does: it numbers events, sends from where the leader wants them, and
-/// answers a wish for everything with everything.
+/// A simulated node daemon. It numbers its events, sends them from the position that the leader
+/// asks for, and sends a full report on request.
 #[derive(Clone, Debug)]
 struct Daemon {
     boot: u8,
@@ -178,7 +178,7 @@ impl Daemon {
         self.events.push(event);
     }
 
-    /// At most `n_max` events from where they are wanted.
+    /// Returns a report with at most `n_max` events, starting at the requested position.
     fn report(&self, n_max: usize) -> Report {
         let first = self.next_wanted.min(self.events.len());
         let events = self.events[first..].iter().take(n_max).cloned().collect();
@@ -202,9 +202,9 @@ enum Action {
     Change(u8, u8),
     Restart,
     Disconnect,
-    /// The daemon sends up to so many events.
+    /// The daemon sends up to this many events.
     Send(usize),
-    /// A report that was sent arrives, again perhaps; its answer arrives or is lost.
+    /// A sent report arrives, possibly again. The flag says whether its acknowledgement arrives.
     Arrive(prop::sample::Index, bool),
 }
 
@@ -219,7 +219,7 @@ fn any_action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// Failing cases become tests of their own, not files beside the code.
+/// Failing cases are turned into regular tests instead of being stored in regression files.
 fn config() -> ProptestConfig {
     ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(CASES) }
 }
@@ -244,7 +244,7 @@ proptest! {
                     let report = which.get(&sent).clone();
                     let of_this_run = report.boot == daemon.boot();
                     let ack = picture.report(report);
-                    // An answer to the dead daemon reaches nobody.
+                    // An acknowledgement for a previous run of the daemon is lost.
                     if answered && of_this_run {
                         daemon.obey(&ack);
                     }
@@ -252,7 +252,7 @@ proptest! {
                 Action::Arrive(..) => {}
             }
         }
-        // From here on nothing is lost: it takes a few reports at most.
+        // Nothing is lost from here on, so a few reports must be enough.
         for _ in 0..4 {
             let ack = picture.report(daemon.report(usize::MAX));
             daemon.obey(&ack);

@@ -1,4 +1,4 @@
-//! From reports to what is written.
+//! Tests of turning node reports into status changes for the log.
 
 use gantry_model::ids::RunEpoch;
 use gantry_model::messages::Report;
@@ -36,7 +36,7 @@ impl Bench {
         self.picture.report(report);
     }
 
-    /// What was seen gets into the log.
+    /// Commits the pending status changes.
     fn write(&mut self) {
         let seen = self.sightings.take(&self.log.state, &self.picture, Timestamp(5));
         let command = Command::Transitions { reign: self.log.reign(), seen };

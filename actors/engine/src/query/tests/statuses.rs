@@ -1,4 +1,4 @@
-//! Ganeti's words for the state of an instance.
+//! Tests of the `status` field of instances, which uses Ganeti's values.
 
 use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -9,7 +9,7 @@ use gantry_model::rpc::report::GuestState;
 use super::view::{View, guest, unreadable};
 use crate::state::tests::sample::{instance, instance_id, node, node_id};
 
-/// Instance 1 lives on node 2, which has not said anything.
+/// Instance 1 has node 2 as its primary, which has not reported yet.
 fn view(admin_state: AdminState) -> View {
     with_primary(admin_state, node(2))
 }
@@ -93,7 +93,7 @@ fn a_node_that_has_said_nothing_or_went_away_is_down() {
 
 #[test]
 fn a_guest_that_its_node_cannot_read_is_neither_up_nor_down() {
-    // Nor does it help that it was seen before.
+    // An earlier report about the guest makes no difference.
     for before in [vec![], vec![guest(1, GuestState::Running)]] {
         let mut view = view(AdminState::Up);
         view.reports_all(node_id(2), before, vec![unreadable(1)]);

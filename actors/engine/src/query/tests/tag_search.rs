@@ -1,4 +1,4 @@
-//! Tags that are looked for.
+//! Tests of tag search.
 
 use std::sync::Arc;
 

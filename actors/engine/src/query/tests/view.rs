@@ -1,4 +1,4 @@
-//! A state, a picture and what else is known, to fill tables from.
+//! The fixture for query tests: a cluster state, an observed state and the other live data.
 
 use std::collections::BTreeMap;
 
@@ -89,12 +89,12 @@ impl View {
         Self { log: Log::new(), ..Self::default() }
     }
 
-    /// A node says everything.
+    /// Applies a full report from a node.
     pub(super) fn reports(&mut self, node: NodeUuid, guests: Vec<GuestReport>) {
         self.reports_all(node, guests, Vec::new());
     }
 
-    /// The same, with guests that it cannot find out.
+    /// Applies a full report that includes unreadable guests.
     pub(super) fn reports_all(
         &mut self,
         node: NodeUuid,
@@ -117,7 +117,7 @@ impl View {
         self.answer(Asked { resource, fields: &fields, names: &names, filter: None, from: None })
     }
 
-    /// The first column of the rows that a filter wants, which is given in its serialised form.
+    /// Returns `field` for each row that matches `filter`, which is given in its JSON form.
     pub(super) fn wanted(
         &self,
         resource: Resource,
@@ -152,13 +152,13 @@ impl View {
         self.ask(resource, fields, names).expect("names that exist")
     }
 
-    /// One field of one row.
+    /// Returns one field of one row.
     pub(super) fn cell(&self, resource: Resource, field: &str, name: &str) -> Cell {
         let mut table = self.table(resource, &[field], &[name]);
         table.rows.remove(0).remove(0)
     }
 
-    /// The state of an instance as people see it.
+    /// Returns the `status` field of an instance.
     pub(super) fn status(&self, instance: InstanceUuid) -> String {
         match self.cell(Resource::Instance, "status", &instance.to_string()) {
             Cell::Value(serde_json::Value::String(word)) => word,

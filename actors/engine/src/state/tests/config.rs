@@ -1,4 +1,4 @@
-//! What changes of the configuration mean.
+//! Tests of configuration changes.
 
 use gantry_model::config::{AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -13,7 +13,7 @@ use super::sample::{
 };
 use crate::state::{Command, InitCluster, STATE_LEVEL};
 
-/// In a day.
+/// One day after the start of the test.
 const LATER: Timestamp = Timestamp(24 * 3600 * 1_000_000);
 
 fn add_node(node: Node) -> ConfigDelta {
@@ -37,7 +37,7 @@ fn start(epoch: u64, remember: bool) -> InstanceChange {
     InstanceChange::Start { epoch: RunEpoch(epoch), remember }
 }
 
-/// Refuses one change, and checks that one in front of it is not made either.
+/// Asserts that `delta` is rejected, along with a valid delta before it in the same entry.
 fn refuse(log: &mut Log, delta: ConfigDelta) -> (FaultCode, String) {
     let deltas = vec![add_node(node(7)), delta];
     let fault = log.refused(log.config_command(deltas));
@@ -274,7 +274,7 @@ fn an_epoch_only_rises_and_a_refusal_is_no_stale_token() {
     let mut log = with_instance();
     log.config(vec![change(None, start(5, false))]);
     for old in [4, 5] {
-        // A stale token would tell the job that another placement of it has taken over.
+        // `StaleToken` would tell the job that a newer attempt has taken over.
         let (code, text) = refuse(&mut log, change(None, start(old, true)));
         assert_eq!(code, FaultCode::WrongState);
         assert_eq!(text, format!("instance web1: epoch {old} is not above 5"));

@@ -1,4 +1,4 @@
-//! Differences between states.
+//! Tests of the comparison of two states.
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};

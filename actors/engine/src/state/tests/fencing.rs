@@ -1,4 +1,4 @@
-//! Which silent nodes are given up, and what is submitted then.
+//! Tests of automatic fencing: which unresponsive nodes are fenced, and which jobs are submitted.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn ids(numbers: &[u8]) -> BTreeSet<NodeUuid> {
     numbers.iter().copied().map(node_id).collect()
 }
 
-/// On node 2, should run, with replicas of its disks on node 3.
+/// An instance that should run on node 2, with its secondary on node 3.
 fn mirrored(number: u8) -> Instance {
     Instance {
         primary: node_id(2),
@@ -34,7 +34,7 @@ fn auto_failover(log: &Log, wanted: bool) -> ConfigDelta {
     ConfigDelta::ClusterSet { expected: cluster.serial, cluster }
 }
 
-/// Four nodes that a helper reaches; node 2 runs `web1`.
+/// Four nodes with an out-of-band helper; node 2 runs `web1`.
 fn cluster() -> Log {
     let mut log = Log::new();
     log.config(vec![
@@ -55,7 +55,7 @@ fn change_node(log: &mut Log, number: u8, change: NodeChange) {
     log.config(vec![ConfigDelta::NodeChange { node, expected: None, change }]);
 }
 
-/// Looks until whoever is silent is given up; only the last one has an effect.
+/// Polls until the unresponsive nodes time out. Only the last poll may have effects.
 fn look(fencing: &mut Fencing, log: &Log, answered: &[u8]) -> Vec<FencingEffect> {
     for _ in 1..SILENT_LOOKS {
         assert_eq!(fencing.step(&log.state, &ids(answered), log.now), []);
@@ -95,7 +95,7 @@ fn a_node_that_is_silent_for_long_is_switched_off_before_its_instances_go() {
     for _ in 1..SILENT_LOOKS {
         assert_eq!(fencing.step(&log.state, &ids(&[3, 4]), log.now), []);
     }
-    // A single answer, and it counts from the beginning.
+    // A single response resets the count.
     assert_eq!(fencing.step(&log.state, &ids(&[2, 3, 4]), log.now), []);
     let jobs = submitted(look(&mut fencing, &log, &[3, 4]));
     assert_eq!(summaries(&jobs), ["OOB_COMMAND", "INSTANCE_FAILOVER(web1)"]);
@@ -186,7 +186,7 @@ fn what_did_not_go_at_first_goes_later_from_a_machine_that_was_proven_off() {
     assert!(again[0].ops[0].common.depends.is_empty());
 }
 
-/// Without what it depends on, which only counts within one submission.
+/// Removes the job's relative dependencies, which are only valid within one submission.
 fn fencing_only(job: &NewJob) -> NewJob {
     let mut job = job.clone();
     job.ops[0].common.depends.clear();

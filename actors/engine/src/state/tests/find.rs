@@ -1,4 +1,4 @@
-//! Names as people type them.
+//! Tests of looking up objects by name, and of whether jobs still wait for a node.
 
 use gantry_model::config::Instance;
 use gantry_model::deltas::ConfigDelta;
@@ -75,7 +75,7 @@ fn a_dry_run_gives_no_node_up() {
     }
 }
 
-/// A job without the node's lock does not keep it from being marked, and may look only afterwards.
+/// A job without the node's lock does not block the marking, and may only check afterwards.
 #[test]
 fn a_node_stays_given_up_after_the_job_that_marked_it_offline() {
     let mut state = Log::new().state;

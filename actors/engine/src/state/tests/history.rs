@@ -1,4 +1,4 @@
-//! What leaves the state, and what the state still knows of it.
+//! Tests of job archiving and of the history's hash chain.
 
 use gantry_model::ids::JobId;
 use gantry_model::jobs::LogKind;
@@ -33,7 +33,7 @@ fn only_jobs_that_have_ended_are_archived() {
     assert_eq!(answer, Applied::Jobs(vec![second, first]));
     assert!(log.state.jobs.keys().eq([&open]));
     let records: Vec<&HistoryRecord> = log.emitted.iter().map(|one| &one.record).collect();
-    // The first one is of the nodes that were added.
+    // Record 0 is the configuration change that added the nodes.
     assert_eq!(records[1].job(), Some(before.as_ref()), "it is what it was");
     assert_eq!((records[1].position, records[2].position), (1, 2));
     assert_eq!(records[2].revision, log.state.revision);

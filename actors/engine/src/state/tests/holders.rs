@@ -1,4 +1,4 @@
-//! Who is to hold the log, step by step.
+//! Tests of the planning of Raft membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::state::{HolderRequests, HolderStep, Membership, VOTERS_MAX};
 
 const LEADER: u8 = 1;
 
-/// So many candidates; the first one leads.
+/// A cluster of `n_nodes` candidates in which node 1 is the leader.
 fn candidates(n_nodes: u8) -> Log {
     let mut log = Log::new();
-    // Those that every log of these tests begins with are no candidates.
+    // Nodes 2 and 3 of the sample cluster are not candidates, so replace them.
     let first = [2, 3].map(|number| ConfigDelta::NodeRemove { node: node_id(number) });
     log.config(first.to_vec());
     for number in 2..=n_nodes {
@@ -43,7 +43,7 @@ fn ready() -> LogHeld {
     LogHeld { holds: true, key: Some(KeyGeneration(0)), is_restarting: false }
 }
 
-/// All these hold the log and have the key.
+/// Reports in which each of these nodes has the log and the cluster key.
 fn said(numbers: &[u8]) -> BTreeMap<NodeUuid, LogHeld> {
     numbers.iter().map(|number| (node_id(*number), ready())).collect()
 }
@@ -52,7 +52,7 @@ fn next(log: &Log, members: &Membership, said: &BTreeMap<NodeUuid, LogHeld>) -> 
     log.state.next_holder_step(node_id(LEADER), &HolderRequests::default(), members, said)
 }
 
-/// Steps until there is nothing to do, all of which succeed.
+/// Applies membership steps until none is left. Every step succeeds.
 fn settle(log: &Log, requests: &HolderRequests, mut members: Membership) -> Membership {
     let said: BTreeMap<_, _> = log.state.nodes.keys().map(|node| (*node, ready())).collect();
     for _ in 0..100 {
@@ -88,7 +88,7 @@ fn a_candidate_holds_the_log_first_and_votes_then() {
     assert_eq!(next(&log, &three, &said(&[2, 3])), Some(HolderStep::Vote(ids(&[1, 2, 3]))));
 }
 
-/// These nodes get a group of their own.
+/// Moves these nodes into a new node group.
 fn site(log: &mut Log, nodes: &[u8]) {
     let uuid = GroupUuid(uuid::Uuid::from_u128(nodes[0].into()));
     let name = GroupName::new(&format!("site{}", nodes[0])).expect("valid");
@@ -166,7 +166,7 @@ fn who_leaves_loses_the_vote_then_the_log() {
     assert_eq!(step(&members(&[1], &[2])), None);
 }
 
-/// What is next when this node is to lead.
+/// The next step if node `to` is requested as the leader.
 fn handing(log: &Log, to: u8, members: &Membership, said: &[u8]) -> Option<HolderStep> {
     let requests = HolderRequests { next: Some(node_id(to)), ..HolderRequests::default() };
     log.state.next_holder_step(node_id(LEADER), &requests, members, &self::said(said))
@@ -224,7 +224,6 @@ fn a_leader_that_has_lost_the_cluster_key_hands_over_to_one_that_has_it() {
     assert_eq!(next(&log, &two, &with_leader(&[2])), Some(HolderStep::Vote(ids(&[1, 2]))));
 }
 
-/// Makes nodes witnesses.
 fn witnesses(log: &mut Log, numbers: &[u8]) {
     for number in numbers {
         let change = NodeChange { witness: Some(true), ..NodeChange::role(NodeRole::Regular) };
@@ -241,7 +240,7 @@ fn witnesses(log: &mut Log, numbers: &[u8]) {
 fn a_witness_makes_two_votes_three() {
     let mut log = candidates(3);
     witnesses(&mut log, &[3]);
-    // It is never given the cluster key.
+    // A witness never gets the cluster key.
     let mut said = said(&[2]);
     said.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
     assert_eq!(next(&log, &members(&[1], &[2]), &said), Some(HolderStep::Add(node_id(3))));

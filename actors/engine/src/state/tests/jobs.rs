@@ -1,4 +1,4 @@
-//! What entries about jobs mean.
+//! Tests of the log entries that submit, advance and cancel jobs.
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
@@ -297,7 +297,7 @@ fn a_fact_about_an_opcode_or_step_that_is_not_there_is_refused() {
     assert_eq!(fault.message, "job 9 does not exist");
 }
 
-/// A job that has added instance 1 and is unwinding.
+/// Submits a job that has added instance 1 and is rolling back.
 fn unwinding(log: &mut Log) -> JobId {
     let job = log.submit(new_job(1));
     let begin = JobFact::StepBegan { op_idx: 0, seq: 0, step: add_instance() };
@@ -365,7 +365,7 @@ fn all_jobs_below_the_lowest_unfinished_one_are_settled() {
     assert_eq!(log.state.settled_below(), JobId(3));
 }
 
-/// What nobody waits for any more must not begin.
+/// A job whose client never received its id must not start.
 #[test]
 fn only_a_job_that_nobody_was_told_of_expires() {
     let mut log = Log::new();

@@ -1,4 +1,4 @@
-//! The level of the state: what it permits, and how it rises.
+//! Tests of the state level: what it permits, and how it rises.
 
 use std::collections::BTreeMap;
 

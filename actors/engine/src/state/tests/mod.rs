@@ -1,4 +1,4 @@
-//! Tests of the replicated state, and a small cluster for the tests of what works on it.
+//! Tests of the replicated state, and a sample cluster that other tests of this crate share.
 
 mod replica_model;
 pub(crate) mod sample;

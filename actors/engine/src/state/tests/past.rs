@@ -1,4 +1,4 @@
-//! Earlier configurations follow from the present one and the history.
+//! Tests of reconstructing earlier configurations from the history.
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};

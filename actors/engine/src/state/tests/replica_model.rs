@@ -1,9 +1,11 @@
-//! Model check of [`ReplicaSet`]: two replicas, a link that each end notices failing on its own,
-//! power cuts, failovers, and reports and answers that are late or lost.
+//! Model check of [`ReplicaSet`].
 //!
-//! With fencing, no guest ever runs on a replica that lacks an acknowledged write. Without it that
-//! can happen, but the log then protects the other copy from deletion. Failed storage is left to
-//! the tests of the units and to the lab.
+//! The model has two replicas, a link whose failure each end detects independently, power cuts,
+//! failovers, and reports and replies that are delayed or lost.
+//!
+//! With fencing, no guest ever runs on a replica that lacks an acknowledged write. Without fencing
+//! that can happen, but the log then protects the other copy from deletion. Storage failures are
+//! covered by the tests of the logical units and by the lab tests.
 
 use gantry_model::config::replicas::{DataState, Handover, ReplicaSet, ReplicaStatus};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, Revision};
@@ -33,9 +35,9 @@ enum Role {
 struct Replica {
     role: Role,
     believes_connected: bool,
-    /// It has acknowledged writes that the other one lacks.
+    /// This replica has acknowledged writes that its peer lacks.
     is_ahead: bool,
-    /// The answer to its last request is on its way.
+    /// The master has granted its last request, and the reply is in flight.
     is_permitted: bool,
 }
 
@@ -43,9 +45,10 @@ struct Replica {
 struct Report {
     side: usize,
     status: ReplicaStatus,
-    /// The log has changed since. This stands for the revision, which would never repeat.
+    /// The log has changed since the report was sent. This replaces the revision, which would make
+    /// the state space infinite.
     is_obsolete: bool,
-    /// The kernel ignores an answer after the next connection.
+    /// The replica still waits for the reply. The kernel ignores a reply after a reconnect.
     is_awaited: bool,
 }
 
@@ -161,17 +164,17 @@ impl Model for Replication {
             allow(is_on && may_fail, Action::PowerOff(side));
             allow(!is_on, Action::Boot(side));
             allow(replica.believes_connected && !world.is_link_up, Action::Notice(side));
-            // A write waits for a peer that the replica believes in.
+            // While a replica believes it is connected, its writes wait for the peer.
             allow(
                 replica.role == Role::Primary && !replica.believes_connected,
                 Action::Write(side),
             );
             allow(replica.is_permitted, Action::Proceed(side));
-            // DRBD gives up a dead peer sooner than a node can be marked offline.
+            // DRBD drops a dead peer before the node can be marked offline.
             let is_peer_dead =
                 world.replicas[1 - side].role == Role::Off && !replica.believes_connected;
             allow(is_on && !is_writer && is_peer_dead, Action::FailOver(side));
-            // A new report replaces the one in its slot, which is thereby lost.
+            // A new report overwrites its slot, which models a lost report.
             for slot in 0..world.in_flight.len() {
                 allow(is_on, Action::Send { side, slot, starts: false });
                 allow(
@@ -209,7 +212,7 @@ impl Model for Replication {
                 if self.is_fenced && replica.role == Role::Primary {
                     replica.role = Role::Suspended;
                 }
-                // A promotion asks again when it is done.
+                // A promotion in progress sends a new request when it completes.
                 world.forget_requests(side);
             }
             Action::PowerOff(side) => {

@@ -1,4 +1,4 @@
-//! Replicas that apply the same entries are equal, whatever the entries are.
+//! Property tests: replicas that apply the same arbitrary entries have equal states.
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -126,7 +126,7 @@ fn any_sight() -> impl Strategy<Value = GuestSeen> {
     })
 }
 
-/// A command, and whether it comes from the present reign and attempt.
+/// A command, and whether it belongs to the current master term and job attempt.
 fn any_command() -> impl Strategy<Value = (Command, bool)> {
     let reign = ReignId(0);
     let attempt = JobAttempt(0);
@@ -158,7 +158,7 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
     (command, prop::bool::weighted(0.95))
 }
 
-/// Puts in the reign and the attempt as they are, or one less.
+/// Sets the command's master term, or its job attempt, to the current or the previous value.
 fn fenced(state: &ClusterState, mut command: Command, present: bool) -> Command {
     let less = u64::from(!present);
     let now = ReignId(state.reign.0 - less);
@@ -199,7 +199,7 @@ fn run(commands: Vec<(Command, bool)>) -> Log {
     log
 }
 
-/// What is true of every state.
+/// Asserts the invariants that hold in every state.
 fn check(state: &ClusterState) {
     let unfinished = state.jobs.values().filter(|job| !job.status().is_final()).map(|job| job.id);
     assert!(unfinished.eq(state.unfinished.iter().copied()), "the set of unfinished jobs is wrong");
@@ -233,7 +233,7 @@ fn check(state: &ClusterState) {
     }));
 }
 
-/// Failing cases become tests of their own, not files beside the code.
+/// Does not persist failures: a failing case should become a test of its own.
 fn config() -> ProptestConfig {
     ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(CASES) }
 }
@@ -249,7 +249,7 @@ proptest! {
         let mut emitted = Vec::new();
         let mut replica = ClusterState::default();
         for (revision, entry) in &log.entries {
-            // As a follower has it: read from its log.
+            // Round-trip the entry, because a follower reads it from its log.
             let bytes = gantry_wire::encode(entry).expect("an entry can be encoded");
             let entry = gantry_wire::decode(&bytes).expect("an entry can be decoded");
             replica.apply_into(*revision, &entry, &mut emitted);
@@ -278,7 +278,7 @@ fn the_hash_does_not_depend_on_the_order_in_which_things_came() {
         one.config(add(n));
         other.config(add(201 - n));
     }
-    // The history is the record of that order.
+    // The history records the order, so it is bound to differ.
     other.state.history = one.state.history.clone();
     assert_eq!(one.state, other.state);
     assert_eq!(one.state.hash().expect("hashes"), other.state.hash().expect("hashes"));

@@ -1,6 +1,6 @@
-//! A cluster of three nodes, and a log that is applied to it.
+//! Test fixtures: a three-node cluster and a log to apply entries to it.
 //!
-//! Objects have small numbers: node 1 is `node1`, and its id ends in 1.
+//! Objects are identified by small numbers: node 1 is named `node1`, and its id ends in 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ pub(crate) fn node(number: u8) -> Node {
     }
 }
 
-/// A disk of [`instance`] of the same number.
+/// A disk of the [`instance`] with this number.
 pub(crate) fn disk(instance: u8, index: u32) -> Disk {
     Disk {
         growth: None,
@@ -95,7 +95,7 @@ pub(crate) fn disk(instance: u8, index: u32) -> Disk {
     }
 }
 
-/// On node 1, stopped, with one disk.
+/// A stopped instance on node 1, with one disk.
 pub(crate) fn instance(number: u8) -> Instance {
     Instance {
         uuid: instance_id(number),
@@ -123,7 +123,7 @@ pub(crate) fn instance(number: u8) -> Instance {
     }
 }
 
-/// For node 9, good until `expires`.
+/// A join token for node 9, valid until `expires`.
 pub(crate) fn token(secret_hash: &str, expires: Timestamp) -> JoinTokenRecord {
     JoinTokenRecord {
         secret_hash: secret_hash.into(),
@@ -156,19 +156,19 @@ pub(crate) fn held() -> Vec<(LockName, LockMode)> {
     vec![(LockName::bgl(), LockMode::Shared), (LockName::node(node_id(1)), LockMode::Exclusive)]
 }
 
-/// A log of one replica.
+/// The log and state of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     pub(crate) state: ClusterState,
     pub(crate) entries: Vec<(Revision, Entry)>,
-    /// What has left the state for the history.
+    /// The history records that the entries have produced.
     pub(crate) emitted: Vec<Emitted>,
     /// Time of the next entry.
     pub(crate) now: Timestamp,
 }
 
 impl Log {
-    /// Three nodes, node 1 is the master and reigns.
+    /// Creates a cluster of three nodes in which node 1 has taken over as master.
     pub(crate) fn new() -> Self {
         let mut log = Self { now: Timestamp(1_000), ..Self::default() };
         let init =
@@ -189,7 +189,7 @@ impl Log {
         applied
     }
 
-    /// Applies what must be refused; checks that nothing has changed.
+    /// Applies a command, and asserts that it is rejected and leaves the state unchanged.
     pub(crate) fn refused(&mut self, command: Command) -> Fault {
         let mut before = self.state.clone();
         let Applied::Refused(fault) = self.apply(command.clone()) else {
@@ -229,7 +229,7 @@ impl Log {
         }
     }
 
-    /// Submits one job under a request of its own.
+    /// Submits one job with a fresh request id.
     pub(crate) fn submit(&mut self, job: NewJob) -> JobId {
         let request = self.state.revision.0 + 1_000_000;
         match self.apply(self.submit_command(request, vec![job])) {
@@ -238,13 +238,13 @@ impl Log {
         }
     }
 
-    /// An entry of the present placement of a job.
+    /// A job entry for the job's current attempt.
     pub(crate) fn job_command(&self, job: JobId, facts: Vec<JobFact>) -> Command {
         let attempt = self.state.jobs.get(&job).expect("submitted").attempt;
         Command::Job(Box::new(JobEntry { reign: self.reign(), job, attempt, facts }))
     }
 
-    /// Makes a job go on.
+    /// Applies facts to a job, and asserts that they are accepted.
     pub(crate) fn job(&mut self, job: JobId, facts: Vec<JobFact>) {
         assert_eq!(self.apply(self.job_command(job, facts)), Applied::Done);
     }

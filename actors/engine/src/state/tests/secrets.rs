@@ -1,4 +1,4 @@
-//! Secret parameters of jobs: in the state as long as their job goes on.
+//! Tests of secret job parameters, which stay in the state only until their job ends.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ fn sealed(generation: u64) -> SealedSecret {
     SealedSecret { generation, nonce: vec![1; 12], sealed: vec![2; 32] }
 }
 
-/// With a cluster key of generation 1.
+/// A cluster whose key has generation 1.
 fn keyed() -> Log {
     let mut log = Log::new();
     let secrets = BTreeMap::from([(SecretName::authority("old"), sealed(1))]);

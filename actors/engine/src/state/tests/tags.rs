@@ -1,4 +1,4 @@
-//! Tags in the state.
+//! Tests of tag changes.
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;

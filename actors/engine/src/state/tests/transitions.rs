@@ -1,4 +1,4 @@
-//! Transitions of guests: only changes count, and a cause follows from what was before.
+//! Tests of guest transitions: only changes are recorded, and the cause depends on the prior state.
 
 use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -28,7 +28,7 @@ fn seen(guest: Option<(GuestState, u64)>) -> GuestSeen {
     GuestSeen { node_booted: Timestamp(0), instance, node, guest, end: None, at: Timestamp(77) }
 }
 
-/// The end of a guest, told while its instance was to be down or not.
+/// A report that the guest has exited, either on request or unexpectedly.
 fn ended(is_ordered: bool) -> GuestSeen {
     GuestSeen { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
 }
@@ -70,7 +70,7 @@ fn a_cause_follows_from_what_was_before() {
         (Some((Running, 1)), Some(Adopted)),
         (Some((Running, 2)), Some(Started)),
         (Some((Shutdown, 2)), Some(UserDown)),
-        // Nothing is left of it: it is still its user who wanted that.
+        // The guest is gone now, but the cause remains the user's shutdown.
         (None, None),
         (Some((Running, 3)), Some(Started)),
     ];

@@ -1,4 +1,4 @@
-//! What changes of secrets and authorities mean.
+//! Tests of changes to secrets, certificate authorities and revocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ fn set(text: &str, generation: u64) -> TrustChange {
     TrustChange::SecretSet { name: name(text), secret: sealed(generation) }
 }
 
-/// With authority `old`, its key sealed with generation 1.
+/// A cluster with the CA `old`, whose private key is sealed with key generation 1.
 fn founded() -> Log {
     let mut log = Log::new();
     log.config(delta(rotate(0, &[SecretName::authority("old")])));
@@ -52,7 +52,7 @@ fn founded() -> Log {
     log
 }
 
-/// With authority `new` beside it, which signs.
+/// A cluster that trusts both CAs and signs with `new`.
 fn switched() -> Log {
     let mut log = founded();
     let authority = authority("new");

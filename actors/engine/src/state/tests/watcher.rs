@@ -1,4 +1,4 @@
-//! Which instances are started again, when, and how often.
+//! Tests of the watcher: which instances it restarts, when, and how often.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn down() -> BTreeSet<InstanceUuid> {
     BTreeSet::from([instance_id(1)])
 }
 
-/// `web1` should run.
+/// A cluster in which `web1` should run.
 fn cluster() -> Log {
     let mut log = Log::new();
     let wanted = Instance { admin_state: AdminState::Up, ..instance(1) };
@@ -31,7 +31,7 @@ fn wait(log: &mut Log, seconds: u64) {
     log.now = Timestamp(log.now.0 + seconds * SECOND);
 }
 
-/// What follows after `web1` has been down for some seconds.
+/// The watcher's effects once `web1` has been down for longer than the grace period.
 fn look(watcher: &mut Watcher, log: &mut Log) -> Vec<WatcherEffect> {
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "it may be on its way");
     wait(log, 5);
@@ -54,7 +54,7 @@ fn end(log: &mut Log, job: JobId) {
     log.job(job, vec![ended]);
 }
 
-/// The guest was there, and is not any more.
+/// Records that the guest ran and then exited unexpectedly.
 fn die(log: &mut Log, epoch: u64) {
     for guest in [Some((GuestState::Running, RunEpoch(epoch))), None] {
         let instance = instance_id(1);
@@ -122,7 +122,7 @@ fn one_that_does_not_stay_up_is_started_less_and_less_often_and_then_left_alone(
     let given_up = WatcherEffect::GivenUp { instance: instance_name(1) };
     assert_eq!(watcher.step(&log.state, &down(), log.now), [given_up]);
     assert_eq!(watcher.step(&log.state, &down(), log.now), [], "said once");
-    // Somebody has repaired it, and it has run for a day.
+    // The guest has been up for a long time, so the earlier attempts no longer count.
     die(&mut log, 9);
     assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
 }

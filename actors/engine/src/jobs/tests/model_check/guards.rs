@@ -1,29 +1,29 @@
-//! The same walk with one guard taken away at a time: it must find what that guard is for.
+//! Checks that the model finds a violation when one of the safeguards is removed.
 
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::{ALWAYS, JobEffect, NO_TWO_OWNERS, Walk};
 use crate::state::JobFact;
 
-/// What keeps the walk from going wrong, and can be taken away.
+/// A safeguard that the model can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guard {
     /// Locks are passed on only after the entry that releases them.
     ReleasesFirstInTheLog,
-    /// The log looks at reign and attempt of an entry.
+    /// The log checks the master term and attempt of an entry.
     TokensInTheLog,
-    /// The lock actor looks at the attempt of a request.
+    /// The lock actor checks the attempt of a request.
     TokensAtTheLocks,
 }
 
-/// What a commit gives up, told to the lock actor before the commit.
+/// If `effect` commits the release of all locks, returns a release to send before the commit.
 pub(super) fn release_of(effect: &JobEffect) -> Option<JobEffect> {
     let JobEffect::Commit(facts) = effect else { return None };
     let gives_all = |fact: &JobFact| matches!(fact, JobFact::Locks(held) if held.is_empty());
     facts.iter().any(gives_all).then_some(JobEffect::Release)
 }
 
-/// Walks without a guard until something is wrong; says what.
+/// Checks the model without `guard` and returns the violated invariants.
 fn found_without(guard: Guard) -> Vec<&'static str> {
     let walk = Walk { one_is_late: true, without: Some(guard) };
     let checker = walk.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();

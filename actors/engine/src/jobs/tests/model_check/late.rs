@@ -1,4 +1,4 @@
-//! Messages of the old leader's job actors that outlive it.
+//! Messages from the old leader's job actors that arrive after the takeover.
 
 use gantry_model::ids::JobAttempt;
 use gantry_model::jobs::locks::{LockChange, LockName};
@@ -10,7 +10,7 @@ use super::{JobEffect, N_JOBS, Walk, World, id};
 use crate::locking::LockEvent;
 use crate::state::JobFact;
 
-/// What an actor of the old leader has sent and nobody has got yet.
+/// A message from the old leader that is still in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Late {
     Call(StepId),
@@ -19,8 +19,8 @@ pub(super) enum Late {
 }
 
 impl World {
-    /// What the actors are just sending: that of one, or all their calls. It may as well have
-    /// arrived before the takeover; that is another path of the walk.
+    /// Returns the next message of `sender` or, with `None`, the calls of all jobs. Other paths of
+    /// the model cover the case that they arrive before the takeover.
     pub(super) fn on_the_way(&self, sender: Option<usize>) -> Vec<Late> {
         let of_job = |job: usize| {
             let attempt = self.attempt(job);
@@ -38,7 +38,7 @@ impl World {
         }
     }
 
-    /// A message of the old leader arrives. Nobody hears the answer.
+    /// Delivers a message from the old leader. The answer is dropped.
     pub(super) fn arrive(&mut self, late: Late) {
         match late {
             Late::Call(step) => {
@@ -47,7 +47,7 @@ impl World {
                 }
             }
             Late::Entry { job, attempt, facts } => {
-                // Without the guard it counts as one of the present actor.
+                // Without the guard, the entry is treated as one from the current actor.
                 let tokens = match self.without {
                     Some(Guard::TokensInTheLog) => (self.log.reign, self.attempt(job)),
                     _ => (self.first_reign, attempt),
@@ -69,7 +69,7 @@ impl World {
     }
 }
 
-/// What a walk must have met that has such messages.
+/// The situations that a check with late messages must reach.
 pub(super) fn properties() -> Vec<Property<Walk>> {
     vec![
         Property::sometimes("an entry of the old leader is late", |_, world: &World| {
