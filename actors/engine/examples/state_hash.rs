@@ -50,14 +50,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     });
 
     for _ in 0..N_ROUNDS {
-        let since = Instant::now();
+        let start = Instant::now();
         let clone = state.clone();
-        let cloned = since.elapsed();
-        let since = Instant::now();
+        let clone_time = start.elapsed();
+        let start = Instant::now();
         let hash = clone.hash()?;
         println!(
-            "clone {cloned:?}, hash {:?} ({:02x}{:02x}...)",
-            since.elapsed(),
+            "clone {clone_time:?}, hash {:?} ({:02x}{:02x}...)",
+            start.elapsed(),
             hash[0],
             hash[1]
         );

@@ -36,17 +36,18 @@ impl Promises {
         Self::on(state, |_| true)
     }
 
-    fn on(state: &ClusterState, is_wanted: impl Fn(NodeUuid) -> bool) -> Self {
-        let mut promises = Self::default();
-        for instance in state.instances.values().filter(|one| is_wanted(one.primary)) {
+    fn on(state: &ClusterState, includes_node: impl Fn(NodeUuid) -> bool) -> Self {
+        let mut reservations = Self::default();
+        for instance in state.instances.values().filter(|instance| includes_node(instance.primary))
+        {
             if instance.admin_state == AdminState::Up {
-                let least = least(state, instance);
-                let most = may_use(state, instance);
-                let promise = Promise { instance: instance.uuid, least, most };
-                promises.0.entry(instance.primary).or_default().push(promise);
+                let minmem = least(state, instance);
+                let maxmem = may_use(state, instance);
+                let reservation = Promise { instance: instance.uuid, least: minmem, most: maxmem };
+                reservations.0.entry(instance.primary).or_default().push(reservation);
             }
         }
-        promises
+        reservations
     }
 
     fn of(&self, node: NodeUuid) -> impl Iterator<Item = Promise> + '_ {
@@ -56,7 +57,7 @@ impl Promises {
     /// Returns the total `maxmem` of the instances that should run on a node.
     #[must_use]
     pub fn total(&self, node: NodeUuid) -> MiB {
-        MiB(self.of(node).map(|promise| promise.most.0).sum())
+        MiB(self.of(node).map(|reservation| reservation.most.0).sum())
     }
 
     /// Returns the memory that a node has left for an additional instance.
@@ -69,9 +70,15 @@ impl Promises {
 /// Returns the total `maxmem` of the instances that should run on a node.
 #[must_use]
 pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
-    let is_up_there =
-        |one: &&Arc<Instance>| one.primary == node && one.admin_state == AdminState::Up;
-    MiB(state.instances.values().filter(is_up_there).map(|one| may_use(state, one).0).sum())
+    let is_up_on_node = |instance: &&Arc<Instance>| {
+        instance.primary == node && instance.admin_state == AdminState::Up
+    };
+    MiB(state
+        .instances
+        .values()
+        .filter(is_up_on_node)
+        .map(|instance| may_use(state, instance).0)
+        .sum())
 }
 
 /// Returns the memory that a node has left for an additional instance.
@@ -91,35 +98,39 @@ pub fn free_for(
     state: &ClusterState,
     node: NodeUuid,
     info: &NodeInfo,
-    (instance, needed): (InstanceUuid, MiB),
+    instance: InstanceUuid,
+    needed: MiB,
 ) -> MiB {
-    let promises = Promises::on(state, |other| other == node);
-    // What is left of an earlier run of it goes before it starts.
-    let left = info.memory_guests.get(&instance).copied().unwrap_or_default();
-    let unused = info.memory_free.0 + left.0;
-    let others = promises.of(node).filter(|one| one.instance != instance);
-    match promises.of(node).find(|one| one.instance == instance && one.most >= needed) {
+    let reservations = Promises::on(state, |other| other == node);
+    // A leftover guest from an earlier run is removed before the instance starts.
+    let leftover = info.memory_guests.get(&instance).copied().unwrap_or_default();
+    let unused = info.memory_free.0 + leftover.0;
+    let others = reservations.of(node).filter(|reservation| reservation.instance != instance);
+    match reservations
+        .of(node)
+        .find(|reservation| reservation.instance == instance && reservation.most >= needed)
+    {
         None => MiB(unused.saturating_sub(owed(others, info))),
         Some(own) => {
-            let modest = others.map(|other| Promise { most: other.least, ..other });
-            MiB(unused.saturating_sub(owed(modest, info)).max(own.least.0.min(unused)))
+            let at_minmem = others.map(|other| Promise { most: other.least, ..other });
+            MiB(unused.saturating_sub(owed(at_minmem, info)).max(own.least.0.min(unused)))
         }
     }
 }
 
 /// Returns the reserved memory, in MiB, that the guests do not have yet.
-fn owed(promises: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
+fn owed(reservations: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
     // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
     let mut guests = info.memory_guests.iter().peekable();
-    let mut has = |instance| {
+    let mut guest_memory = |instance| {
         while guests.next_if(|(guest, _)| **guest < instance).is_some() {}
         guests.next_if(|(guest, _)| **guest == instance).map(|(_, memory)| memory.0)
     };
-    let owed = |Promise { instance, least, most }| match has(instance) {
-        Some(memory) => least.0.saturating_sub(memory),
-        None => most.0,
+    let shortfall = |reservation: Promise| match guest_memory(reservation.instance) {
+        Some(memory) => reservation.least.0.saturating_sub(memory),
+        None => reservation.most.0,
     };
-    promises.map(owed).sum()
+    reservations.map(shortfall).sum()
 }
 
 /// Returns the effective `minmem` of an instance.
@@ -148,11 +159,12 @@ mod tests {
     fn node_with(up: &[u8], guests: &[(u8, u64)], memory_free: u64) -> (ClusterState, NodeInfo) {
         let mut log = Log::new();
         for number in 1..=4 {
-            let mut one = instance(number);
-            one.beparams.minmem = Some(700);
-            one.beparams.maxmem = Some(1_000);
-            one.admin_state = if up.contains(&number) { AdminState::Up } else { AdminState::Down };
-            log.config(vec![ConfigDelta::InstanceAdd(Box::new(one))]);
+            let mut config = instance(number);
+            config.beparams.minmem = Some(700);
+            config.beparams.maxmem = Some(1_000);
+            config.admin_state =
+                if up.contains(&number) { AdminState::Up } else { AdminState::Down };
+            log.config(vec![ConfigDelta::InstanceAdd(Box::new(config))]);
         }
         let guests = guests.iter().map(|(number, memory)| (instance_id(*number), MiB(*memory)));
         let memory_free = MiB(memory_free);
@@ -161,11 +173,11 @@ mod tests {
     }
 
     fn free_for_instance(state: &ClusterState, info: &NodeInfo, number: u8) -> u64 {
-        free_for(state, node_id(1), info, (instance_id(number), MiB(1_000))).0
+        free_for(state, node_id(1), info, instance_id(number), MiB(1_000)).0
     }
 
     #[test]
-    fn instances_that_are_to_run_have_their_memory_before_their_guests_do() {
+    fn memory_is_reserved_before_the_guest_starts() {
         let (state, info) = node_with(&[1, 2], &[(1, 1_000)], 5_000);
         assert_eq!(free(&state, node_id(1), &info), MiB(4_000));
         assert_eq!(free_for_instance(&state, &info, 3), 4_000);
@@ -174,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_guest_is_only_owed_its_minimum() {
+    fn a_running_guest_reserves_only_its_minimum() {
         let (state, info) = node_with(&[1], &[(1, 600)], 5_000);
         assert_eq!(free(&state, node_id(1), &info), MiB(4_900));
         let (state, info) = node_with(&[1], &[(1, 800)], 5_000);
@@ -184,12 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn where_too_much_was_promised_instances_start_until_the_memory_is_used() {
+    fn instances_on_an_overcommitted_node_start_until_memory_runs_out() {
         let (state, info) = node_with(&[1, 2, 3], &[], 2_000);
         assert_eq!(free_for_instance(&state, &info, 1), 700);
         assert_eq!(free_for_instance(&state, &info, 4), 0);
-        let more = (instance_id(1), MiB(1_001));
-        assert_eq!(free_for(&state, node_id(1), &info, more), MiB(0), "that is a new promise");
+        let available = free_for(&state, node_id(1), &info, instance_id(1), MiB(1_001));
+        assert_eq!(available, MiB(0), "more than maxmem needs a new reservation");
     }
 
     #[test]
@@ -199,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_an_earlier_run_is_free_for_the_next_one() {
+    fn the_memory_of_a_leftover_guest_is_free_for_its_next_run() {
         let (state, info) = node_with(&[1], &[(1, 1_000)], 200);
         assert_eq!(free_for_instance(&state, &info, 1), 1_200);
         assert_eq!(free_for_instance(&state, &info, 2), 200);

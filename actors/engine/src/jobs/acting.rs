@@ -26,11 +26,11 @@ impl JobMachine {
             Some(Act::Call { node, call }) => {
                 let step = self.step_id(direction, seq);
                 let call = JobEffect::Call { step, node: *node, call: call.clone() };
-                let wish = match direction {
+                let abort = match direction {
                     Direction::Act if self.cancel => self.give_up_guest(seq),
                     Direction::Act | Direction::Undo => None,
                 };
-                [call].into_iter().chain(wish).collect()
+                [call].into_iter().chain(abort).collect()
             }
             Some(Act::Wait { duration }) => vec![JobEffect::Wait(*duration)],
             Some(Act::AwaitHolder { node, in_service }) => {
@@ -104,10 +104,10 @@ impl JobMachine {
         seq: u32,
         pause: Millis,
         uncertain: bool,
-        end: CallEnd,
+        result: CallEnd,
         now: Timestamp,
     ) -> Vec<JobEffect> {
-        let (fault, uncertain) = match end {
+        let (fault, uncertain) = match result {
             CallEnd::Done(outcome) => {
                 return self.on_acted(direction, seq, StepResult::Done(outcome), now);
             }
@@ -165,8 +165,8 @@ impl JobMachine {
         mut fault: Fault,
         now: Timestamp,
     ) -> Vec<JobEffect> {
-        let is_of_node = matches!(self.act_of(direction, seq), Some(Act::Call { .. }));
-        if !(self.is_confirmed && is_of_node) {
+        let is_node_call = matches!(self.act_of(direction, seq), Some(Act::Call { .. }));
+        if !(self.is_confirmed && is_node_call) {
             return self.abandon(fault);
         }
         fault.code = FaultCode::EnvironmentError;
@@ -189,7 +189,7 @@ impl JobMachine {
         record.result = Some(result.clone());
         let name = record.step.name.clone();
         let record = self.steps.get(seq as usize);
-        let failed = record.and_then(|record| self.obstacle(&record.step, &result));
+        let fatal = record.and_then(|record| self.obstacle(&record.step, &result));
         match result {
             StepResult::Done(outcome) => {
                 for note in outcome.notes {
@@ -202,13 +202,13 @@ impl JobMachine {
                     self.log(LogKind::Warning, warning, now);
                 }
             }
-            StepResult::Failed(fault) if failed.is_none() => {
+            StepResult::Failed(fault) if fatal.is_none() => {
                 self.log(LogKind::Warning, format!("{name}: {}", fault.one_line()), now);
             }
             StepResult::Failed(_) => {}
         }
         let mut effects = vec![JobEffect::Waits(None)];
-        effects.extend(match self.diverged.take().or(failed) {
+        effects.extend(match self.diverged.take().or(fatal) {
             Some(fault) => self.fail(fault),
             None => self.decide(),
         });

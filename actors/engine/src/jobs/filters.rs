@@ -58,15 +58,18 @@ fn reason_buckets(job: &JobRecord) -> Vec<Bucket> {
 }
 
 fn matches(rule: &JobFilter, job: &JobRecord) -> bool {
-    let mut inputs = rule.predicates.0.iter();
-    inputs.all(|(subject, filter)| {
+    let mut predicates = rule.predicates.0.iter();
+    predicates.all(|(subject, filter)| {
         let mut ops = job.ops.iter().map(|op| &op.input);
         match subject {
             Subject::Jobid => holds(filter, &json!({ "id": job.id }), Some(rule.watermark)),
             Subject::Opcode => ops.any(|op| holds(filter, &op.input_fields(), None)),
-            Subject::Reason => ops.flat_map(|op| &op.common.reason).any(|one| {
-                let fields =
-                    json!({ "source": one.source, "reason": one.text, "timestamp": one.at_ns });
+            Subject::Reason => ops.flat_map(|op| &op.common.reason).any(|reason| {
+                let fields = json!({
+                    "source": reason.source,
+                    "reason": reason.text,
+                    "timestamp": reason.at_ns,
+                });
                 holds(filter, &fields, None)
             }),
         }
@@ -76,14 +79,14 @@ fn matches(rule: &JobFilter, job: &JobRecord) -> bool {
 fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
     // A path such as `hvparams.acpi` names a nested field.
     let value = |path: &str| path.split('.').fold(fields, |value, name| &value[name]);
-    let order = |value: &Value, with: &FilterValue| match (with, watermark) {
+    let compare = |value: &Value, operand: &FilterValue| match (operand, watermark) {
         (FilterValue::Text(word), Some(watermark)) if word == "watermark" => {
             Some(value.as_u64()?.cmp(&watermark.0))
         }
-        (FilterValue::Text(with), _) => Some(value.as_str()?.cmp(with.as_str())),
-        (FilterValue::Number(with), _) => match value.as_i64() {
-            Some(whole) => Some(whole.cmp(with)),
-            None => value.as_f64()?.partial_cmp(&(*with as f64)),
+        (FilterValue::Text(operand), _) => Some(value.as_str()?.cmp(operand.as_str())),
+        (FilterValue::Number(operand), _) => match value.as_i64() {
+            Some(integer) => Some(integer.cmp(operand)),
+            None => value.as_f64()?.partial_cmp(&(*operand as f64)),
         },
     };
     match filter {
@@ -91,16 +94,18 @@ fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
         Filter::Any(parts) => parts.iter().any(|part| holds(part, fields, watermark)),
         Filter::Not(part) => !holds(part, fields, watermark),
         Filter::IsTrue { field } => value(field) == true,
-        Filter::Compare { field, comparison, value: with } => match order(value(field), with) {
-            Some(order) => comparison.holds(order),
-            None => *comparison == Comparison::NotEqual && !value(field).is_null(),
-        },
-        Filter::Matches { field, pattern } => {
-            value(field).as_str().is_some_and(|it| pattern.is_in(it))
+        Filter::Compare { field, comparison, value: operand } => {
+            match compare(value(field), operand) {
+                Some(ordering) => comparison.holds(ordering),
+                None => *comparison == Comparison::NotEqual && !value(field).is_null(),
+            }
         }
-        Filter::Contains { field, value: wanted } => {
+        Filter::Matches { field, pattern } => {
+            value(field).as_str().is_some_and(|text| pattern.is_in(text))
+        }
+        Filter::Contains { field, value: operand } => {
             let mut items = value(field).as_array().into_iter().flatten();
-            items.any(|item| order(item, wanted) == Some(Ordering::Equal))
+            items.any(|item| compare(item, operand) == Some(Ordering::Equal))
         }
     }
 }

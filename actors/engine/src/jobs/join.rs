@@ -33,23 +33,23 @@ impl JobMachine {
 
     /// Whether the step after a configuration change may share its entry.
     pub(super) fn may_join(&self) -> bool {
-        let n_open = self.joined.map_or(0, |joined| self.steps.len() - joined.n_steps);
+        let n_open = self.joined.map_or(0, |batch| self.steps.len() - batch.n_steps);
         !self.one_by_one && n_open < JOINED_MAX
     }
 
     /// Discards a rejected batch and retries its steps one by one. Returns `None` if there is
     /// nothing to split. `ends_with_step` tells whether the entry ended with the start of a step.
-    pub(super) fn take_apart(&mut self, single: bool) -> Option<Vec<JobEffect>> {
-        let joined = self.joined.take()?;
-        if self.one_by_one || (single && self.steps.len() == joined.n_steps + 1) {
+    pub(super) fn take_apart(&mut self, ends_with_step: bool) -> Option<Vec<JobEffect>> {
+        let batch = self.joined.take()?;
+        if self.one_by_one || (ends_with_step && self.steps.len() == batch.n_steps + 1) {
             return None;
         }
         self.one_by_one = true;
-        self.steps.truncate(joined.n_steps);
+        self.steps.truncate(batch.n_steps);
         self.narrowing = None;
         self.unwinding = None;
         self.pending = std::mem::take(&mut self.committing);
-        self.pending.truncate(joined.n_facts);
+        self.pending.truncate(batch.n_facts);
         Some(self.decide())
     }
 }

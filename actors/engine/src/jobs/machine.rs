@@ -190,7 +190,7 @@ impl JobMachine {
             (Phase::Locking { stage, last }, JobEvent::Locks(granted)) => {
                 self.on_locks(stage, last, granted, now)
             }
-            (Phase::Wanting, JobEvent::Wanted(wanted)) => match wanted {
+            (Phase::Wanting, JobEvent::Wanted(declared)) => match declared {
                 Ok(queries) => {
                     self.phase = Phase::Gathering;
                     vec![JobEffect::Gather(queries)]
@@ -372,10 +372,12 @@ impl JobMachine {
         self.pending.push(JobFact::StepBegan { op_idx, seq, step: step.clone() });
         let result = is_config.then(|| StepResult::Done(Default::default()));
         self.steps.push(StepRecord { step, result, undone: None });
-        match is_config {
-            true if self.may_join() => self.decide(),
-            true => self.commit(After::Decide),
-            false => self.commit(After::Act { seq }),
+        if !is_config {
+            self.commit(After::Act { seq })
+        } else if self.may_join() {
+            self.decide()
+        } else {
+            self.commit(After::Decide)
         }
     }
 

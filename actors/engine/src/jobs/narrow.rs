@@ -19,7 +19,7 @@ impl JobMachine {
         let Some(keeps) = &step.keeps else { return Ok(()) };
         let mut keeps = keeps.clone();
         keeps.sort();
-        if let Some((name, _)) = keeps.iter().find(|kept| !self.holds(kept)) {
+        if let Some((name, _)) = keeps.iter().find(|(name, mode)| !self.holds(name, mode)) {
             let text = format!("step '{}' keeps lock {name}, which it does not hold", step.name);
             return Err(Fault::new(FaultCode::InternalError, text));
         }
@@ -35,7 +35,7 @@ impl JobMachine {
         self.narrowing.as_ref().unwrap_or(&self.held)
     }
 
-    fn holds(&self, (name, mode): &(LockName, LockMode)) -> bool {
+    fn holds(&self, name: &LockName, mode: &LockMode) -> bool {
         self.left().iter().any(|(held, held_mode)| held == name && held_mode >= mode)
     }
 
@@ -47,7 +47,7 @@ impl JobMachine {
             let kept = self.held.iter().find(|(kept, _)| *kept == name).map(|(_, mode)| *mode);
             match kept {
                 None => Some((name, LockChange::Release)),
-                Some(less) if less != mode => Some((name, LockChange::Hold(less))),
+                Some(weaker) if weaker != mode => Some((name, LockChange::Hold(weaker))),
                 Some(_) => None,
             }
         });

@@ -67,21 +67,22 @@ impl JobMachine {
 
     /// Ends the opcode with a minimal entry that contains only the fault. Proposing the rejected
     /// facts again would fail again, and the job would keep its locks forever.
-    fn end_in_short(&mut self, refused: &[JobFact], refusal: Fault) -> Vec<JobEffect> {
-        let is_least = |fact: &JobFact| {
+    fn end_in_short(&mut self, rejected: &[JobFact], rejection: Fault) -> Vec<JobEffect> {
+        let is_minimal = |fact: &JobFact| {
             matches!(fact, JobFact::OpEnded { result: None, .. } | JobFact::Locks(_))
         };
-        if refused.iter().all(is_least) {
-            return self.abandon(refusal);
+        if rejected.iter().all(is_minimal) {
+            return self.abandon(rejection);
         }
-        let cause = refused.iter().find_map(|fact| match fact {
+        let cause = rejected.iter().find_map(|fact| match fact {
             JobFact::OpEnded { fault, .. } => fault.clone(),
             _ => None,
         });
-        let mut fault = cause.or_else(|| self.unwinding.clone()).unwrap_or_else(|| refusal.clone());
-        if fault != refusal {
+        let mut fault =
+            cause.or_else(|| self.unwinding.clone()).unwrap_or_else(|| rejection.clone());
+        if fault != rejection {
             let text =
-                format!("the log rejected the rest of the job's record: {}", refusal.message);
+                format!("the log rejected the rest of the job's record: {}", rejection.message);
             fault.chain.push(text);
         }
         self.end_failed(fault)
@@ -94,14 +95,14 @@ impl JobMachine {
         fault: Fault,
         now: Timestamp,
     ) -> Vec<JobEffect> {
-        let refused = facts.iter().position(|fact| match fact {
+        let rejected = facts.iter().position(|fact| match fact {
             JobFact::UndoEnded { seq, result: StepResult::Done(_), .. } => {
                 let record = self.steps.get(*seq as usize);
                 record.is_some_and(|record| matches!(record.step.undo, Some(Act::Config(_))))
             }
             _ => false,
         });
-        let Some(JobFact::UndoEnded { seq, .. }) = refused.map(|idx| facts.remove(idx)) else {
+        let Some(JobFact::UndoEnded { seq, .. }) = rejected.map(|idx| facts.remove(idx)) else {
             let n_facts = facts.len();
             facts.retain(|fact| !matches!(fact, JobFact::Log { .. }));
             if facts.len() == n_facts {

@@ -89,14 +89,14 @@ impl JobMachine {
     /// The call that may be running on a node: the last step's action or, during a rollback, the
     /// next undo.
     fn open_call(&self) -> Option<(Direction, u32, NodeUuid)> {
-        let (direction, seq, act) = if self.unwinding.is_some() {
+        let (direction, seq, action) = if self.unwinding.is_some() {
             let (idx, record) = self.owed()?;
             (Direction::Undo, idx, record.step.undo.as_ref()?)
         } else {
             let record = self.steps.last().filter(|record| record.result.is_none())?;
             (Direction::Act, self.steps.len() - 1, &record.step.act)
         };
-        match act {
+        match action {
             Act::Call { node, .. } => Some((direction, u32::try_from(seq).ok()?, *node)),
             Act::Config(_) | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => {
                 None

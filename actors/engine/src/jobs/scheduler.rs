@@ -63,10 +63,10 @@ impl Scheduler {
 
     /// Changes the priority of a queued job.
     pub fn reprioritize(&mut self, job: JobId, priority: i8) {
-        let Some(known) = self.priorities.get_mut(&job) else { return };
-        let before = std::mem::replace(known, priority);
+        let Some(stored) = self.priorities.get_mut(&job) else { return };
+        let old_priority = std::mem::replace(stored, priority);
         for queue in self.queued.values_mut().chain([&mut self.new]) {
-            if queue.remove(&(before, job)) {
+            if queue.remove(&(old_priority, job)) {
                 queue.insert((priority, job));
             }
         }
@@ -79,7 +79,7 @@ impl Scheduler {
     }
 
     /// Records that a job has its lock. It may continue once [`Scheduler::continuing`] returns it.
-    pub fn unblocked(&mut self, job: JobId) {
+    pub fn mark_unblocked(&mut self, job: JobId) {
         self.unblocked.insert(job);
     }
 
@@ -99,9 +99,9 @@ impl Scheduler {
 
     /// Matches all jobs again after the filters have changed.
     pub fn filters_changed(&mut self, state: &ClusterState) {
-        for (job, known) in &mut self.verdicts {
+        for (job, cached) in &mut self.verdicts {
             if let Some(record) = state.jobs.get(job) {
-                *known = verdict(state, record);
+                *cached = verdict(state, record);
             }
         }
         // A job that is now rejected must not wait for a free slot just to end.
@@ -154,9 +154,9 @@ impl Scheduler {
     /// locks that all others need. So does a job that only changes the limit; otherwise the limit
     /// could not be raised once it is reached.
     pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
-        let mut begun = Vec::new();
+        let mut started = Vec::new();
         for (priority, job) in std::mem::take(&mut self.new) {
-            let is_due = state.jobs.get(&job).is_some_and(|record| {
+            let starts_now = state.jobs.get(&job).is_some_and(|record| {
                 let verdict = self.verdicts.entry(job).insert_entry(verdict(state, record));
                 match verdict.get() {
                     Verdict::Rejected(_) => true,
@@ -165,9 +165,9 @@ impl Scheduler {
                 }
             });
             let lane = Lane::of(state.jobs.get(&job).map(AsRef::as_ref));
-            if is_due {
+            if starts_now {
                 self.running.occupy(job, lane);
-                begun.push(job);
+                started.push(job);
             } else {
                 self.queued.entry(lane).or_default().insert((priority, job));
             }
@@ -176,12 +176,12 @@ impl Scheduler {
         while let Some((lane, priority, job)) = self.choose(state, running_max) {
             self.queued.entry(lane.clone()).or_default().remove(&(priority, job));
             self.running.occupy(job, lane);
-            begun.push(job);
+            started.push(job);
         }
-        for job in &begun {
+        for job in &started {
             self.priorities.remove(job);
         }
-        begun
+        started
     }
 
     /// The queued job that gets the next slot, with its lane and priority.
@@ -193,8 +193,9 @@ impl Scheduler {
                 .is_some_and(|record| matches!(dependencies(state, record), Readiness::Waits(_)));
             !waits && self.has_room(job)
         };
-        let open = self.queued.iter().filter(|(lane, _)| self.running.admits(lane, running_max));
-        let heads = open.filter_map(|(lane, queue)| {
+        let open_lanes =
+            self.queued.iter().filter(|(lane, _)| self.running.admits(lane, running_max));
+        let heads = open_lanes.filter_map(|(lane, queue)| {
             Some((lane, *queue.iter().find(|(_, job)| is_ready(*job))?))
         });
         let (lane, (priority, job)) = heads
@@ -244,12 +245,12 @@ fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
             return Readiness::Fails(Fault::new(FaultCode::WrongInput, text));
         }
         let Some(other) = state.jobs.get(&id) else {
-            let why = if id <= state.last_job {
+            let reason = if id <= state.last_job {
                 "is archived and is not known to have ended with the required status"
             } else {
                 "does not exist"
             };
-            let text = format!("job {} depends on job {id}, which {why}", record.id);
+            let text = format!("job {} depends on job {id}, which {reason}", record.id);
             return Readiness::Fails(Fault::new(FaultCode::UnknownEntity, text));
         };
         let status = other.status();
@@ -261,11 +262,11 @@ fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
                 JobStatus::Canceled => FaultCode::Canceled,
                 _ => FaultCode::WrongState,
             };
-            let wanted: Vec<String> =
+            let required: Vec<String> =
                 dependency.states.iter().map(|state| format!("'{state}'")).collect();
             let text = format!(
                 "Dependency job {id} finished with status '{status}', not one of {} as required",
-                wanted.join(", ")
+                required.join(", ")
             );
             return Readiness::Fails(Fault::new(code, text));
         }

@@ -75,17 +75,17 @@ impl Slots {
     /// Fencing and the watcher each have `running_max` slots of their own. Users share another
     /// `running_max`: one tenant may use a quarter, and all tenants together must leave a quarter.
     pub(super) fn is_free_for(&self, lane: &Lane, running_max: usize) -> bool {
-        let n_of_tenants = self.count(|other| matches!(other, Submitter::Tenant(_)));
-        let n_of_users =
-            n_of_tenants + self.count(|other| matches!(other, Submitter::Administrator(_)));
+        let n_tenant_jobs = self.count(|other| matches!(other, Submitter::Tenant(_)));
+        let n_user_jobs =
+            n_tenant_jobs + self.count(|other| matches!(other, Submitter::Administrator(_)));
         let quarter = running_max.div_ceil(4);
         match lane.submitter {
             Submitter::Fencing | Submitter::Watcher => self.share(lane) < running_max,
-            Submitter::Administrator(_) => n_of_users < running_max,
+            Submitter::Administrator(_) => n_user_jobs < running_max,
             Submitter::Tenant(_) => {
-                n_of_users < running_max
+                n_user_jobs < running_max
                     && self.share(lane) < quarter
-                    && n_of_tenants < (running_max - quarter).max(1)
+                    && n_tenant_jobs < (running_max - quarter).max(1)
             }
         }
     }

@@ -31,8 +31,8 @@ impl JobMachine {
             Some(StepResult::Failed(fault)) => fault.code == FaultCode::OutcomeUnknown,
             None => false,
         };
-        let why = self.unwinding.as_ref();
-        let is_undone = |step: &Step| why.is_some_and(|why| step.is_undone_after(why));
+        let cause = self.unwinding.as_ref();
+        let is_undone = |step: &Step| cause.is_some_and(|cause| step.is_undone_after(cause));
         let settles = |record: &StepRecord| record.step.settles && may_be_done(record);
         let n_settled = self.steps.iter().rposition(settles).map_or(0, |idx| idx + 1);
         self.steps
@@ -56,10 +56,10 @@ impl JobMachine {
     }
 
     pub(super) fn undo_next(&mut self) -> Vec<JobEffect> {
-        let owed = self.owed().map(|(idx, record)| {
+        let next = self.owed().map(|(idx, record)| {
             (u32::try_from(idx).unwrap_or(u32::MAX), record.step.undo.clone())
         });
-        match owed {
+        match next {
             Some((seq, Some(Act::Call { .. }))) => {
                 self.act(Direction::Undo, seq, RETRY_FIRST, false)
             }

@@ -95,41 +95,43 @@ impl Cell {
     pub(super) fn holders_against(
         &self,
         mode: LockMode,
-        me: JobId,
+        requester: JobId,
     ) -> impl Iterator<Item = JobId> + '_ {
         rivals(mode)
             .iter()
-            .flat_map(|rival| self.held.of(*rival).keys().copied())
-            .filter(move |job| *job != me)
+            .flat_map(|other_mode| self.held.of(*other_mode).keys().copied())
+            .filter(move |job| *job != requester)
     }
 
     /// Returns the conflicting waiter that is immediately ahead of `queue_priority` in the queue.
-    pub(super) fn nearest_ahead(&self, mode: LockMode, urgency: Urgency) -> Option<JobId> {
+    pub(super) fn nearest_ahead(&self, mode: LockMode, queue_priority: Urgency) -> Option<JobId> {
         rivals(mode)
             .iter()
-            .filter_map(|rival| {
-                let ahead = self.wanted.of(*rival).range(..(urgency, JobId(0)));
-                ahead.map(|(turn, _)| *turn).next_back()
+            .filter_map(|other_mode| {
+                let ahead = self.wanted.of(*other_mode).range(..(queue_priority, JobId(0)));
+                ahead.map(|(entry, _)| *entry).next_back()
             })
             .max()
             .map(|(_, job)| job)
     }
 
     /// Returns the best queue priority among the other waiters that conflict with `mode`.
-    pub(super) fn first_wanted_against(&self, mode: LockMode, me: JobId) -> Option<Urgency> {
+    pub(super) fn first_wanted_against(&self, mode: LockMode, requester: JobId) -> Option<Urgency> {
         rivals(mode)
             .iter()
-            .filter_map(|rival| {
-                let mut turns = self.wanted.of(*rival).keys();
-                turns.find(|(_, job)| *job != me).map(|(urgency, _)| *urgency)
+            .filter_map(|other_mode| {
+                let mut entries = self.wanted.of(*other_mode).keys();
+                entries
+                    .find(|(_, job)| *job != requester)
+                    .map(|(queue_priority, _)| *queue_priority)
             })
             .min()
     }
 
     /// Finds another job that waits for this lock in exclusive mode and holds `base` in any mode.
-    pub(super) fn exclusive_wanter_holding(&self, base: &Self, me: JobId) -> Option<JobId> {
-        let mut wanters = self.wanted.exclusive.keys().map(|(_, job)| *job);
-        wanters.find(|job| *job != me && base.is_held_by(*job))
+    pub(super) fn exclusive_wanter_holding(&self, base: &Self, requester: JobId) -> Option<JobId> {
+        let mut waiters = self.wanted.exclusive.keys().map(|(_, job)| *job);
+        waiters.find(|job| *job != requester && base.is_held_by(*job))
     }
 
     pub(super) fn is_held_by(&self, job: JobId) -> bool {
@@ -149,12 +151,12 @@ impl Cell {
 
     /// Returns the waiters in queue order.
     pub(super) fn queue(&self) -> Vec<(LockMode, JobId)> {
-        let mut turns: Vec<(Turn, LockMode)> = Vec::new();
+        let mut entries: Vec<(Turn, LockMode)> = Vec::new();
         for mode in [LockMode::Shared, LockMode::Exclusive] {
-            turns.extend(self.wanted.of(mode).keys().map(|turn| (*turn, mode)));
+            entries.extend(self.wanted.of(mode).keys().map(|entry| (*entry, mode)));
         }
-        turns.sort_unstable();
-        turns.into_iter().map(|((_, job), mode)| (mode, job)).collect()
+        entries.sort_unstable();
+        entries.into_iter().map(|((_, job), mode)| (mode, job)).collect()
     }
 }
 
@@ -216,12 +218,12 @@ impl Cells {
 
     pub(super) fn hold(&mut self, name: &LockName, mode: LockMode, job: JobId) {
         self.n_held += 1;
-        self.change(name, |cell| cell.held.add(mode, job));
+        self.change(name, |lock| lock.held.add(mode, job));
     }
 
     pub(super) fn let_go(&mut self, name: &LockName, mode: LockMode, job: JobId) {
         self.n_held -= 1;
-        self.change(name, |cell| cell.held.remove(mode, job));
+        self.change(name, |lock| lock.held.remove(mode, job));
     }
 
     /// Returns the number of held locks. A shared lock counts once per holder.
@@ -229,12 +231,12 @@ impl Cells {
         self.n_held
     }
 
-    pub(super) fn want(&mut self, name: &LockName, mode: LockMode, turn: Turn) {
-        self.change(name, |cell| cell.wanted.add(mode, turn));
+    pub(super) fn want(&mut self, name: &LockName, mode: LockMode, entry: Turn) {
+        self.change(name, |lock| lock.wanted.add(mode, entry));
     }
 
-    pub(super) fn want_no_more(&mut self, name: &LockName, mode: LockMode, turn: Turn) {
-        self.change(name, |cell| cell.wanted.remove(mode, turn));
+    pub(super) fn want_no_more(&mut self, name: &LockName, mode: LockMode, entry: Turn) {
+        self.change(name, |lock| lock.wanted.remove(mode, entry));
     }
 
     /// Applies `change` to a lock and to the aggregate of its level. Unused locks are removed, so
@@ -250,17 +252,17 @@ impl Cells {
         change(&mut level.any_member);
         // The map may be large, so cloning the name is cheaper than a second lookup.
         match level.members.entry(member.clone()) {
-            Entry::Occupied(mut known) => {
-                change(known.get_mut());
-                if known.get().is_empty() {
-                    known.remove();
+            Entry::Occupied(mut occupied) => {
+                change(occupied.get_mut());
+                if occupied.get().is_empty() {
+                    occupied.remove();
                 }
             }
-            Entry::Vacant(free) => {
-                let mut cell = Cell::default();
-                change(&mut cell);
-                if !cell.is_empty() {
-                    free.insert(cell);
+            Entry::Vacant(vacant) => {
+                let mut lock = Cell::default();
+                change(&mut lock);
+                if !lock.is_empty() {
+                    vacant.insert(lock);
                 }
             }
         }
@@ -268,19 +270,19 @@ impl Cells {
 
     /// Returns all locks that are in use, in acquisition order.
     pub(super) fn all(&self) -> Vec<(LockName, &Cell)> {
-        let mut all = Vec::new();
+        let mut locks = Vec::new();
         for level in LockLevel::ALL {
-            let cells = self.level(level);
-            if !cells.set.is_empty() {
-                all.push((LockName::set(level), &cells.set));
+            let level_locks = self.level(level);
+            if !level_locks.set.is_empty() {
+                locks.push((LockName::set(level), &level_locks.set));
             }
-            all.extend(cells.members.iter().map(|(member, cell)| {
-                (LockName { level, member: LockMember::One(member.clone()) }, cell)
+            locks.extend(level_locks.members.iter().map(|(member, lock)| {
+                (LockName { level, member: LockMember::One(member.clone()) }, lock)
             }));
         }
         if !self.config.is_empty() {
-            all.push((order::config_lock(), &self.config));
+            locks.push((order::config_lock(), &self.config));
         }
-        all
+        locks
     }
 }

@@ -100,12 +100,7 @@ pub enum LockRefusal {
     RequestPending,
     /// The request exceeds the limit on changes.
     #[error("{n_changes} locks in one request, at most {max} are possible")]
-    TooManyChanges {
-        /// As many as were asked for.
-        n_changes: usize,
-        /// As many as may be.
-        max: usize,
-    },
+    TooManyChanges { n_changes: usize, max: usize },
     /// The request names a lock twice.
     #[error("lock {name} is named twice in one request")]
     NamedTwice { name: LockName },
@@ -130,12 +125,7 @@ pub enum LockRefusal {
     },
     /// Fewer locks are free than the request needs.
     #[error("{n_free} of the locks are free, at least {at_least} are needed")]
-    TooFewFree {
-        /// So many could have been taken.
-        n_free: usize,
-        /// So many were needed.
-        at_least: usize,
-    },
+    TooFewFree { n_free: usize, at_least: usize },
     /// The replicated state gives conflicting locks to two jobs.
     #[error("lock {name} cannot be restored, job {owner} holds it")]
     RestoreConflict {

@@ -44,14 +44,14 @@ pub(super) struct Ask {
     pub(super) change: LockChange,
     /// Whether the change can conflict with other jobs, that is, it is neither a release nor
     /// covered by the job's locks. A waiting job's locks do not change, so this stays valid.
-    wanted: bool,
+    may_conflict: bool,
 }
 
 impl Ask {
     /// Returns the mode to acquire, or `None` if the change cannot conflict with other jobs.
     pub(super) fn wanted(&self) -> Option<LockMode> {
         match self.change {
-            LockChange::Hold(mode) if self.wanted => Some(mode),
+            LockChange::Hold(mode) if self.may_conflict => Some(mode),
             LockChange::Hold(_) | LockChange::Release => None,
         }
     }
@@ -68,8 +68,9 @@ pub(super) fn request(
     }
     let changes = distinct(changes)?;
     let Some(held) = held else {
-        let ask = |(name, change)| Ask { name, change, wanted: change != LockChange::Release };
-        return Ok(changes.into_iter().map(ask).collect());
+        let to_item =
+            |(name, change)| Ask { name, change, may_conflict: change != LockChange::Release };
+        return Ok(changes.into_iter().map(to_item).collect());
     };
     let config = held.get_key_value(&config_lock());
     let highest = config.or_else(|| held.last_key_value()).map(|(name, _)| name);
@@ -80,7 +81,7 @@ pub(super) fn request(
 pub(super) fn distinct<T>(
     mut changes: Vec<(LockName, T)>,
 ) -> Result<Vec<(LockName, T)>, LockRefusal> {
-    changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+    changes.sort_by(|(left, _), (right, _)| left.cmp(right));
     match changes.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         Some(pair) => Err(LockRefusal::NamedTwice { name: pair[0].0.clone() }),
         None => Ok(changes),
@@ -94,10 +95,10 @@ fn judge(
     highest: Option<&LockName>,
 ) -> Result<Ask, LockRefusal> {
     let LockChange::Hold(mode) = change else {
-        return Ok(Ask { name, change, wanted: false });
+        return Ok(Ask { name, change, may_conflict: false });
     };
     if is_covered(&name, mode, held) {
-        return Ok(Ask { name, change, wanted: false });
+        return Ok(Ask { name, change, may_conflict: false });
     }
     if let Some(highest) = highest.filter(|highest| place(&name) < place(highest)) {
         return Err(LockRefusal::OutOfOrder { name, highest: highest.clone() });
@@ -106,7 +107,7 @@ fn judge(
     if mode == LockMode::Exclusive && set_held {
         return Err(LockRefusal::SetHeldShared { name });
     }
-    Ok(Ask { name, change, wanted: true })
+    Ok(Ask { name, change, may_conflict: true })
 }
 
 /// Whether a lock belongs to the set of its level.
@@ -116,6 +117,6 @@ pub(super) fn is_member(name: &LockName) -> bool {
 
 /// Whether the job already holds the lock or its set in at least `mode`.
 pub(super) fn is_covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
-    let suffices = |name: &LockName| held.get(name).is_some_and(|has| *has >= mode);
+    let suffices = |name: &LockName| held.get(name).is_some_and(|held_mode| *held_mode >= mode);
     suffices(name) || is_member(name) && suffices(&LockName::set(name.level))
 }

@@ -19,32 +19,32 @@ impl LockTable {
     pub(super) fn obstacle<'a>(
         &self,
         job: JobId,
-        asks: &'a [Ask],
-        urgency: Urgency,
+        items: &'a [Ask],
+        queue_priority: Urgency,
     ) -> Option<(JobId, &'a LockName)> {
-        wants(asks).find_map(|(name, mode)| {
-            let cells = self.cells.related(name);
-            let ahead = cells.clone().find_map(|cell| cell.nearest_ahead(mode, urgency));
-            let holder = || cells.clone().find_map(|cell| cell.holders_against(mode, job).next());
+        wants(items).find_map(|(name, mode)| {
+            let locks = self.cells.related(name);
+            let ahead = locks.clone().find_map(|lock| lock.nearest_ahead(mode, queue_priority));
+            let holder = || locks.clone().find_map(|lock| lock.holders_against(mode, job).next());
             ahead.or_else(holder).map(|other| (other, name))
         })
     }
 
     /// Returns all jobs that hold a lock that conflicts with the request.
-    pub(super) fn holders_against(&self, job: JobId, asks: &[Ask]) -> BTreeSet<JobId> {
-        wants(asks)
+    pub(super) fn holders_against(&self, job: JobId, items: &[Ask]) -> BTreeSet<JobId> {
+        wants(items)
             .flat_map(|(name, mode)| {
-                let cells = self.cells.related(name);
-                cells.flat_map(move |cell| cell.holders_against(mode, job))
+                let locks = self.cells.related(name);
+                locks.flat_map(move |lock| lock.holders_against(mode, job))
             })
             .collect()
     }
 
     /// Refuses a request that would deadlock. This detects the two cases that the acquisition order
     /// does not rule out (see point 2 in the parent module).
-    pub(super) fn refuse_circle(&self, job: JobId, asks: &[Ask]) -> Result<(), LockRefusal> {
+    pub(super) fn refuse_circle(&self, job: JobId, items: &[Ask]) -> Result<(), LockRefusal> {
         let Some(owner) = self.owners.get(&job) else { return Ok(()) };
-        for (name, _) in wants(asks).filter(|(_, mode)| *mode == LockMode::Exclusive) {
+        for (name, _) in wants(items).filter(|(_, mode)| *mode == LockMode::Exclusive) {
             let upgraded = if owner.held.contains_key(name) { self.cells.own(name) } else { None };
             let other = upgraded
                 .and_then(|own| own.exclusive_wanter_holding(own, job))
@@ -69,8 +69,8 @@ impl LockTable {
     /// to upgrade the set.
     fn against_member(&self, name: &LockName, job: JobId) -> Option<JobId> {
         let set = self.cells.set(name.level);
-        let holds_one = self.cells.any_member(name.level).is_held_by(job);
-        set.exclusive_wanter_holding(set, job).filter(|_| holds_one && order::is_member(name))
+        let holds_member = self.cells.any_member(name.level).is_held_by(job);
+        set.exclusive_wanter_holding(set, job).filter(|_| holds_member && order::is_member(name))
     }
 
     /// Adds a request to the wait queues. [`Self::settle`] later picks the blocker to watch.
@@ -78,57 +78,57 @@ impl LockTable {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        asks: Vec<Ask>,
+        items: Vec<Ask>,
         priority: i8,
-        ripple: &mut Ripple,
+        effects: &mut Ripple,
     ) {
-        let urgency = Urgency { priority, job };
-        for (name, mode) in wants(&asks) {
-            self.cells.want(name, mode, (urgency, job));
+        let queue_priority = Urgency { priority, job };
+        for (name, mode) in wants(&items) {
+            self.cells.want(name, mode, (queue_priority, job));
         }
-        let pending = Pending { asks, priority, urgency, watched: None };
+        let pending = Pending { asks: items, priority, urgency: queue_priority, watched: None };
         self.owner(job, attempt).pending = Some(pending);
-        self.inherit(job, ripple);
-        self.pass_on(job, ripple);
-        ripple.woken.insert(job);
+        self.inherit(job, effects);
+        self.pass_on(job, effects);
+        effects.woken.insert(job);
     }
 
     /// Ends a pending request, if there is one, without granting it.
-    pub(super) fn withdraw(&mut self, job: JobId, reason: LockRefusal, ripple: &mut Ripple) {
+    pub(super) fn withdraw(&mut self, job: JobId, reason: LockRefusal, effects: &mut Ripple) {
         let Some(pending) = self.pending(job) else { return };
         let before = pending.urgency;
         let heirs = self.holders_against(job, &pending.asks);
         let Some((attempt, _)) = self.dequeue(job) else { return };
-        ripple.effects.push(LockEffect::Refused { job, attempt, reason });
+        effects.effects.push(LockEffect::Refused { job, attempt, reason });
         if let Some(owner) = self.owners.get(&job) {
-            ripple.woken.extend(owner.watchers.iter().map(|(_, job)| *job));
+            effects.woken.extend(owner.watchers.iter().map(|(_, job)| *job));
         }
-        self.disinherit(heirs, before, ripple);
+        self.disinherit(heirs, before, effects);
         self.forget_if_idle(job);
     }
 
     /// Checks all woken jobs in queue order and grants the requests that are no longer blocked.
-    pub(super) fn settle(&mut self, ripple: &mut Ripple) {
-        let mut turns = BTreeSet::new();
+    pub(super) fn settle(&mut self, effects: &mut Ripple) {
+        let mut candidates = BTreeSet::new();
         loop {
             // Granting does not change any queue priority, so the collected entries stay valid.
-            turns.extend(std::mem::take(&mut ripple.woken).into_iter().filter_map(|job| {
+            candidates.extend(std::mem::take(&mut effects.woken).into_iter().filter_map(|job| {
                 let pending = self.pending(job)?;
                 Some((pending.urgency, job))
             }));
-            let Some((_, job)) = turns.pop_first() else { return };
-            self.look_at(job, ripple);
+            let Some((_, job)) = candidates.pop_first() else { return };
+            self.look_at(job, effects);
         }
     }
 
-    fn look_at(&mut self, job: JobId, ripple: &mut Ripple) {
+    fn look_at(&mut self, job: JobId, effects: &mut Ripple) {
         let Some(pending) = self.pending(job) else { return };
-        let obstacle = self.obstacle(job, &pending.asks, pending.urgency);
-        if let Some((other, name)) = obstacle {
+        let blocker = self.obstacle(job, &pending.asks, pending.urgency);
+        if let Some((other, name)) = blocker {
             let watched = (other, name.clone());
             self.watch(job, Some(watched));
-        } else if let Some((attempt, asks)) = self.dequeue(job) {
-            self.grant(job, attempt, asks, ripple);
+        } else if let Some((attempt, items)) = self.dequeue(job) {
+            self.grant(job, attempt, items, effects);
         }
     }
 

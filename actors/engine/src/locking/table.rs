@@ -55,27 +55,27 @@ impl LockTable {
     /// Applies one event and returns its effects in the order in which they occurred.
     #[must_use]
     pub fn step(&mut self, event: LockEvent) -> Vec<LockEffect> {
-        let mut ripple = Ripple::default();
+        let mut effects = Ripple::default();
         match event {
             LockEvent::Acquire { job, attempt, priority, changes } => {
-                let outcome = self.acquire(job, attempt, priority, changes, &mut ripple);
-                refuse(outcome, job, attempt, &mut ripple);
+                let outcome = self.acquire(job, attempt, priority, changes, &mut effects);
+                refuse(outcome, job, attempt, &mut effects);
             }
             LockEvent::AcquireFree { job, attempt, at_least, names, mode } => {
-                let outcome = self.acquire_free(job, attempt, at_least, names, mode, &mut ripple);
-                refuse(outcome, job, attempt, &mut ripple);
+                let outcome = self.acquire_free(job, attempt, at_least, names, mode, &mut effects);
+                refuse(outcome, job, attempt, &mut effects);
             }
-            LockEvent::Release { job } => self.evict(job, LockRefusal::Withdrawn, &mut ripple),
+            LockEvent::Release { job } => self.evict(job, LockRefusal::Withdrawn, &mut effects),
             LockEvent::Restore { job, attempt, held } => {
-                let outcome = self.restore(job, attempt, held, &mut ripple);
-                refuse(outcome, job, attempt, &mut ripple);
+                let outcome = self.restore(job, attempt, held, &mut effects);
+                refuse(outcome, job, attempt, &mut effects);
             }
             LockEvent::ChangePriority { job, priority } => {
-                self.change_priority(job, priority, &mut ripple);
+                self.change_priority(job, priority, &mut effects);
             }
         }
-        self.settle(&mut ripple);
-        ripple.effects
+        self.settle(&mut effects);
+        effects.effects
     }
 
     /// Returns the locks that a job holds, ordered by name.
@@ -97,8 +97,8 @@ impl LockTable {
         let Some(pending) = self.pending(job) else { return BTreeSet::new() };
         let mut blockers = self.holders_against(job, &pending.asks);
         for (name, mode) in wants(&pending.asks) {
-            let cells = self.cells.related(name);
-            blockers.extend(cells.filter_map(|cell| cell.nearest_ahead(mode, pending.urgency)));
+            let locks = self.cells.related(name);
+            blockers.extend(locks.filter_map(|lock| lock.nearest_ahead(mode, pending.urgency)));
         }
         blockers
     }
@@ -122,10 +122,10 @@ impl LockTable {
         self.cells
             .all()
             .into_iter()
-            .map(|(name, cell)| {
-                let (mode, owners) = cell.holders();
+            .map(|(name, lock)| {
+                let (mode, owners) = lock.holders();
                 let mut pending: Vec<(LockMode, Vec<JobId>)> = Vec::new();
-                for (mode, job) in cell.queue() {
+                for (mode, job) in lock.queue() {
                     match pending.last_mut().filter(|(last, _)| *last == mode) {
                         Some((_, jobs)) => jobs.push(job),
                         None => pending.push((mode, vec![job])),
@@ -142,27 +142,27 @@ impl LockTable {
         attempt: JobAttempt,
         priority: i8,
         changes: Vec<(LockName, LockChange)>,
-        ripple: &mut Ripple,
+        effects: &mut Ripple,
     ) -> Result<(), LockRefusal> {
-        self.admit(job, attempt, ripple)?;
-        let waits = self.is_waiting(job);
-        if waits && changes.iter().any(|(_, change)| *change != LockChange::Release) {
+        self.admit(job, attempt, effects)?;
+        let is_waiting = self.is_waiting(job);
+        if is_waiting && changes.iter().any(|(_, change)| *change != LockChange::Release) {
             return Err(LockRefusal::RequestPending);
         }
-        let asks = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
-        if waits {
-            self.withdraw(job, LockRefusal::Withdrawn, ripple);
+        let items = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
+        if is_waiting {
+            self.withdraw(job, LockRefusal::Withdrawn, effects);
         }
-        self.refuse_circle(job, &asks)?;
-        let urgency = Urgency { priority, job };
-        if self.obstacle(job, &asks, urgency).is_none() {
-            self.grant(job, attempt, asks, ripple);
+        self.refuse_circle(job, &items)?;
+        let queue_priority = Urgency { priority, job };
+        if self.obstacle(job, &items, queue_priority).is_none() {
+            self.grant(job, attempt, items, effects);
         } else {
-            self.enqueue(job, attempt, asks, priority, ripple);
-            self.settle(ripple);
+            self.enqueue(job, attempt, items, priority, effects);
+            self.settle(effects);
             if self.is_waiting(job) {
                 let blockers = self.blockers(job);
-                ripple.effects.push(LockEffect::Waiting { job, blockers });
+                effects.effects.push(LockEffect::Waiting { job, blockers });
             }
         }
         Ok(())
@@ -175,27 +175,27 @@ impl LockTable {
         at_least: usize,
         names: Vec<LockName>,
         mode: LockMode,
-        ripple: &mut Ripple,
+        effects: &mut Ripple,
     ) -> Result<(), LockRefusal> {
-        self.admit(job, attempt, ripple)?;
+        self.admit(job, attempt, effects)?;
         if self.is_waiting(job) {
             return Err(LockRefusal::RequestPending);
         }
         let changes = names.into_iter().map(|name| (name, LockChange::Hold(mode))).collect();
-        let mut asks = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
+        let mut items = order::request(changes, self.owners.get(&job).map(|owner| &owner.held))?;
         // An opportunistic request must not overtake waiters, whatever its priority.
-        asks.retain(|ask| {
-            ask.wanted().is_some_and(|mode| {
-                self.cells.related(&ask.name).all(|cell| {
-                    cell.holders_against(mode, job).next().is_none()
-                        && cell.first_wanted_against(mode, job).is_none()
+        items.retain(|item| {
+            item.wanted().is_some_and(|mode| {
+                self.cells.related(&item.name).all(|lock| {
+                    lock.holders_against(mode, job).next().is_none()
+                        && lock.first_wanted_against(mode, job).is_none()
                 })
             })
         });
-        if asks.len() < at_least {
-            return Err(LockRefusal::TooFewFree { n_free: asks.len(), at_least });
+        if items.len() < at_least {
+            return Err(LockRefusal::TooFewFree { n_free: items.len(), at_least });
         }
-        self.grant(job, attempt, asks, ripple);
+        self.grant(job, attempt, items, effects);
         Ok(())
     }
 
@@ -204,21 +204,21 @@ impl LockTable {
         job: JobId,
         attempt: JobAttempt,
         held: Vec<(LockName, LockMode)>,
-        ripple: &mut Ripple,
+        effects: &mut Ripple,
     ) -> Result<(), LockRefusal> {
         self.refuse_stale(job, attempt)?;
         let held = order::distinct(held)?;
         for (name, mode) in &held {
-            let owner = self.cells.related(name).find_map(|cell| {
-                let mut holders = cell.holders_against(*mode, job);
+            let owner = self.cells.related(name).find_map(|lock| {
+                let mut holders = lock.holders_against(*mode, job);
                 holders.next()
             });
             if let Some(owner) = owner {
                 return Err(LockRefusal::RestoreConflict { name: name.clone(), owner });
             }
         }
-        self.admit(job, attempt, ripple)?;
-        self.evict(job, LockRefusal::Withdrawn, ripple);
+        self.admit(job, attempt, effects)?;
+        self.evict(job, LockRefusal::Withdrawn, effects);
         if held.is_empty() {
             return Ok(());
         }
@@ -243,23 +243,23 @@ impl LockTable {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        ripple: &mut Ripple,
+        effects: &mut Ripple,
     ) -> Result<(), LockRefusal> {
         self.refuse_stale(job, attempt)?;
         if self.owners.get(&job).is_some_and(|owner| owner.attempt < attempt) {
-            self.evict(job, LockRefusal::Superseded { by: attempt }, ripple);
+            self.evict(job, LockRefusal::Superseded { by: attempt }, effects);
         }
         Ok(())
     }
 
     /// Releases all locks of a job and withdraws its pending request.
-    fn evict(&mut self, job: JobId, reason: LockRefusal, ripple: &mut Ripple) {
-        self.withdraw(job, reason, ripple);
+    fn evict(&mut self, job: JobId, reason: LockRefusal, effects: &mut Ripple) {
+        self.withdraw(job, reason, effects);
         if let Some(owner) = self.owners.remove(&job) {
             for (name, mode) in &owner.held {
                 self.cells.let_go(name, *mode, job);
             }
-            ripple.woken.extend(owner.watchers.into_iter().map(|(_, job)| job));
+            effects.woken.extend(owner.watchers.into_iter().map(|(_, job)| job));
         }
     }
 
@@ -268,12 +268,12 @@ impl LockTable {
         &mut self,
         job: JobId,
         attempt: JobAttempt,
-        asks: Vec<Ask>,
-        ripple: &mut Ripple,
+        items: Vec<Ask>,
+        effects: &mut Ripple,
     ) {
         let mut held = std::mem::take(&mut self.owner(job, attempt).held);
-        let mut given_up = Vec::new();
-        for Ask { name, change, .. } in asks {
+        let mut weakened = Vec::new();
+        for Ask { name, change, .. } in items {
             let before = held.get(&name).copied();
             let after = match change {
                 LockChange::Hold(mode) => Some(mode),
@@ -286,7 +286,7 @@ impl LockTable {
                 self.cells.let_go(&name, mode, job);
             }
             if after < before {
-                given_up.push(name.clone());
+                weakened.push(name.clone());
             }
             if let Some(mode) = after {
                 self.cells.hold(&name, mode, job);
@@ -296,12 +296,12 @@ impl LockTable {
             }
         }
         let granted = held.iter().map(|(name, mode)| (name.clone(), *mode)).collect();
-        ripple.effects.push(LockEffect::Granted { job, attempt, held: granted });
+        effects.effects.push(LockEffect::Granted { job, attempt, held: granted });
         let owner = self.owner(job, attempt);
         owner.held = held;
         // A woken job watches this job again if it is still blocked by it.
-        for name in given_up {
-            ripple.woken.extend(hindered_at(&owner.watchers, &name));
+        for name in weakened {
+            effects.woken.extend(hindered_at(&owner.watchers, &name));
         }
         self.forget_if_idle(job);
     }
@@ -327,27 +327,27 @@ impl LockTable {
     }
 }
 
-fn refuse(outcome: Result<(), LockRefusal>, job: JobId, attempt: JobAttempt, ripple: &mut Ripple) {
+fn refuse(outcome: Result<(), LockRefusal>, job: JobId, attempt: JobAttempt, effects: &mut Ripple) {
     if let Err(reason) = outcome {
-        ripple.effects.push(LockEffect::Refused { job, attempt, reason });
+        effects.effects.push(LockEffect::Refused { job, attempt, reason });
     }
 }
 
 /// Returns the watchers that are blocked on `name`, on its set or, for a set, on its members.
 fn hindered_at(watchers: &BTreeSet<Watcher>, name: &LockName) -> Vec<JobId> {
-    let of_one =
+    let watchers_of =
         |name: LockName| watchers.range((name.clone(), JobId(0))..=(name, JobId(u64::MAX)));
     let set = LockName::set(name.level);
     let watchers: Vec<&Watcher> = if *name == set {
         let from_set = watchers.range((set, JobId(0))..);
-        from_set.take_while(|(at, _)| at.level == name.level).collect()
+        from_set.take_while(|(watched, _)| watched.level == name.level).collect()
     } else {
-        of_one(name.clone()).chain(of_one(set)).collect()
+        watchers_of(name.clone()).chain(watchers_of(set)).collect()
     };
     watchers.into_iter().map(|(_, job)| *job).collect()
 }
 
 /// Returns the locks of a request that can conflict with other jobs.
-pub(super) fn wants(asks: &[Ask]) -> impl Iterator<Item = (&LockName, LockMode)> {
-    asks.iter().filter_map(|ask| ask.wanted().map(|mode| (&ask.name, mode)))
+pub(super) fn wants(items: &[Ask]) -> impl Iterator<Item = (&LockName, LockMode)> {
+    items.iter().filter_map(|item| item.wanted().map(|mode| (&item.name, mode)))
 }

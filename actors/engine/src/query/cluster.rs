@@ -25,66 +25,72 @@ pub(super) fn rows<'a>(
 pub(super) const COLUMNS: Columns<ClusterInfo> = Columns { tables: &[TABLE], aliases: &[] };
 
 const TABLE: &[Column<ClusterInfo>] = &[
-    column!("name", "Name", Text, "Cluster name", |_, _, i| text(i.cluster.name.as_str())),
-    column!("cluster_name", "Name", Text, "Cluster name", |_, _, i| {
-        text(i.cluster.name.as_str())
+    column!("name", "Name", Text, "Cluster name", |_, _, info| text(info.cluster.name.as_str())),
+    column!("cluster_name", "Name", Text, "Cluster name", |_, _, info| {
+        text(info.cluster.name.as_str())
     }),
-    column!("master_node", "Master", Text, "Master node name", |_, _, i| {
-        text(i.master.name.as_str())
+    column!("master_node", "Master", Text, "Master node name", |_, _, info| {
+        text(info.master.name.as_str())
     }),
-    column!("volume_group_name", "VgName", Text, "LVM volume group name", |_, _, i| {
-        Cell::Value(json!(i.cluster.settings.vg_name))
+    column!("volume_group_name", "VgName", Text, "LVM volume group name", |_, _, info| {
+        Cell::Value(json!(info.cluster.settings.vg_name))
     }),
-    column!("drain_flag", "QueueDrained", Bool, "Flag whether job queue is drained", |_, _, i| {
-        flag(i.cluster.settings.queue_drained)
-    }),
+    column!(
+        "drain_flag",
+        "QueueDrained",
+        Bool,
+        "Flag whether job queue is drained",
+        |_, _, info| { flag(info.cluster.settings.queue_drained) }
+    ),
     column!(
         "watcher_pause",
         "WatcherPause",
         Timestamp,
         "Until when watcher is paused",
-        |_, _, i| {
-            let pause = i.cluster.settings.watcher_pause;
+        |_, _, info| {
+            let pause = info.cluster.settings.watcher_pause;
             pause.map_or(Cell::Unavailable, |pause| number(pause.until().0))
         }
     ),
-    column!("architecture", "ArchInfo", Other, "Architecture information", |_, _, i| {
-        let (bits, machine) = i.architecture_words();
+    column!("architecture", "ArchInfo", Other, "Architecture information", |_, _, info| {
+        let (bits, machine) = info.architecture_words();
         list([format!("{bits}bit"), machine.to_owned()])
     }),
-    column!("software_version", "SoftwareVersion", Text, "Software version", |_, _, i| {
-        text(i.software_version.as_str())
+    column!("software_version", "SoftwareVersion", Text, "Software version", |_, _, info| {
+        text(info.software_version.as_str())
     }),
-    column!("protocol_version", "ProtocolVersion", Number, "RPC protocol version", |_, _, i| {
-        number(i.versions.protocol)
+    column!("protocol_version", "ProtocolVersion", Number, "RPC protocol version", |_, _, info| {
+        number(info.versions.protocol)
     }),
     column!(
         "config_version",
         "ConfigVersion",
         Number,
         "Configuration format version",
-        |_, _, i| number(i.versions.configuration)
+        |_, _, info| number(info.versions.configuration)
     ),
     column!(
         "os_api_version",
         "OsApiVersion",
         Number,
         "API version for OS template scripts",
-        |_, _, i| number(i.versions.os_api)
+        |_, _, info| number(info.versions.os_api)
     ),
     column!(
         "export_version",
         "ExportVersion",
         Number,
         "Import/export file format version",
-        |_, _, i| number(i.versions.export)
+        |_, _, info| number(info.versions.export)
     ),
-    column!("vcs_version", "VCSVersion", Text, "VCS version", |_, _, i| text(i.vcs_version())),
-    column!("tags", "Tags", Other, "Tags", |_, _, i| list(i.cluster.tags.iter().cloned())),
-    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, i| {
-        number(i.cluster.ctime.0)
+    column!("vcs_version", "VCSVersion", Text, "VCS version", |_, _, info| text(
+        info.vcs_version()
+    )),
+    column!("tags", "Tags", Other, "Tags", |_, _, info| list(info.cluster.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, info| {
+        number(info.cluster.ctime.0)
     }),
-    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, i| {
-        number(i.cluster.mtime.0)
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, info| {
+        number(info.cluster.mtime.0)
     }),
 ];

@@ -84,7 +84,7 @@ fn part<'f, C>(
     filter: &'f Filter,
     find: &impl Fn(&str) -> Option<FilterField<C>>,
 ) -> Result<Part<'f, C>, Fault> {
-    let all = |parts: &'f [Filter]| {
+    let compile_all = |parts: &'f [Filter]| {
         parts.iter().map(|filter| part(filter, find)).collect::<Result<Vec<_>, Fault>>()
     };
     let condition = |name: &'f str, test: Test<'f>| {
@@ -96,8 +96,8 @@ fn part<'f, C>(
         Ok(Part::Condition(Condition { name, field, test }))
     };
     match filter {
-        Filter::All(parts) => all(parts).map(Part::All),
-        Filter::Any(parts) => all(parts).map(Part::Any),
+        Filter::All(parts) => compile_all(parts).map(Part::All),
+        Filter::Any(parts) => compile_all(parts).map(Part::Any),
         Filter::Not(inner) => part(inner, find).map(|inner| Part::Not(Box::new(inner))),
         Filter::IsTrue { field } => condition(field, Test::IsTrue),
         Filter::Compare { field, comparison, value } => {
@@ -127,7 +127,7 @@ impl<C> Part<'_, C> {
                 }
                 Ok(false)
             }
-            Self::Not(part) => part.wants(value).map(|wants| !wants),
+            Self::Not(part) => part.wants(value).map(|is_match| !is_match),
             Self::Condition(condition) => condition.holds(value),
         }
     }
@@ -142,50 +142,51 @@ impl<C> Condition<'_, C> {
                 return Ok(!matches!(self.test, Test::Compare(Comparison::NotEqual, _)));
             }
         };
-        let unsuitable = || self.test.type_mismatch(self.name, &value.to_string());
+        let type_error = || self.test.type_mismatch(self.name, &value.to_string());
         match self.test {
-            Test::IsTrue => value.as_bool().ok_or_else(unsuitable),
+            Test::IsTrue => value.as_bool().ok_or_else(type_error),
             Test::Matches(pattern) => {
-                value.as_str().map(|text| pattern.is_in(text)).ok_or_else(unsuitable)
+                value.as_str().map(|text| pattern.is_in(text)).ok_or_else(type_error)
             }
-            Test::Contains(wanted) => match value.as_array() {
-                Some(items) => Ok(items.iter().any(|item| is_same(item, wanted))),
-                None => Err(unsuitable()),
+            Test::Contains(needle) => match value.as_array() {
+                Some(items) => Ok(items.iter().any(|item| is_same(item, needle))),
+                None => Err(type_error()),
             },
-            Test::Compare(comparison, with) => {
-                self.order(&value, with).map(|order| comparison.holds(order)).ok_or_else(unsuitable)
-            }
+            Test::Compare(comparison, operand) => self
+                .order(&value, operand)
+                .map(|order| comparison.holds(order))
+                .ok_or_else(type_error),
         }
     }
 
     /// Compares a value with the filter's operand. Returns `None` if their types do not match.
-    fn order(&self, value: &Value, with: &FilterValue) -> Option<Ordering> {
-        match with {
-            FilterValue::Text(with) => {
+    fn order(&self, value: &Value, operand: &FilterValue) -> Option<Ordering> {
+        match operand {
+            FilterValue::Text(operand) => {
                 let text = value.as_str()?;
-                let is_beginning = |rest: &str| rest.is_empty() || rest.starts_with('.');
-                match text.strip_prefix(with.as_str()) {
-                    Some(rest) if self.field.compare == CompareAs::Name && is_beginning(rest) => {
-                        Some(self.name_order(text, with))
+                let ends_label = |rest: &str| rest.is_empty() || rest.starts_with('.');
+                match text.strip_prefix(operand.as_str()) {
+                    Some(rest) if self.field.compare == CompareAs::Name && ends_label(rest) => {
+                        Some(self.name_order(text, operand))
                     }
-                    _ => Some(text.cmp(with.as_str())),
+                    _ => Some(text.cmp(operand.as_str())),
                 }
             }
-            FilterValue::Number(with) => {
+            FilterValue::Number(operand) => {
                 let number = match self.field.compare {
                     CompareAs::Moment => value.as_array()?.first()?,
                     CompareAs::Plain | CompareAs::Name => value,
                 };
                 // Timestamps are stored in microseconds, but filters give them in seconds.
                 let scale = if self.field.kind == FieldKind::Timestamp { 1_000_000 } else { 1 };
-                let with = i128::from(*with) * scale;
+                let operand = i128::from(*operand) * scale;
                 if let Some(number) = number.as_i64() {
-                    return Some(i128::from(number).cmp(&with));
+                    return Some(i128::from(number).cmp(&operand));
                 }
                 match number.as_u64() {
-                    Some(number) => Some(i128::from(number).cmp(&with)),
+                    Some(number) => Some(i128::from(number).cmp(&operand)),
                     // Fractional values are small, so the precision of an f64 is enough.
-                    None => number.as_f64()?.partial_cmp(&(with as f64)),
+                    None => number.as_f64()?.partial_cmp(&(operand as f64)),
                 }
             }
         }
@@ -193,25 +194,25 @@ impl<C> Condition<'_, C> {
 
     /// Compares a host name with one of its prefixes. As in Ganeti, they are equal for `==` and
     /// `!=`, and are compared as plain strings for other operators.
-    fn name_order(&self, name: &str, beginning: &str) -> Ordering {
+    fn name_order(&self, name: &str, prefix: &str) -> Ordering {
         match self.test {
             Test::Compare(Comparison::Equal | Comparison::NotEqual, _) => Ordering::Equal,
-            _ => name.cmp(beginning),
+            _ => name.cmp(prefix),
         }
     }
 }
 
-fn is_same(item: &Value, wanted: &FilterValue) -> bool {
-    match wanted {
-        FilterValue::Text(wanted) => item.as_str() == Some(wanted),
-        FilterValue::Number(wanted) => item.as_i64() == Some(*wanted),
+fn is_same(item: &Value, needle: &FilterValue) -> bool {
+    match needle {
+        FilterValue::Text(needle) => item.as_str() == Some(needle),
+        FilterValue::Number(needle) => item.as_i64() == Some(*needle),
     }
 }
 
 impl Test<'_> {
     /// Checks that a field of this kind supports the operator.
     fn suits(self, name: &str, kind: FieldKind) -> Result<(), Fault> {
-        let suits = match (self, kind) {
+        let is_supported = match (self, kind) {
             (_, FieldKind::Other)
             | (Self::IsTrue, FieldKind::Bool)
             | (Self::Matches(_) | Self::Compare(_, FilterValue::Text(_)), FieldKind::Text)
@@ -229,25 +230,25 @@ impl Test<'_> {
                 | FieldKind::Bool,
             ) => false,
         };
-        if suits { Ok(()) } else { Err(self.type_mismatch(name, kind_words(kind))) }
+        if is_supported { Ok(()) } else { Err(self.type_mismatch(name, kind_words(kind))) }
     }
 
-    fn type_mismatch(self, name: &str, what: &str) -> Fault {
+    fn type_mismatch(self, name: &str, actual: &str) -> Fault {
         let message = match self {
-            Self::IsTrue => format!("filter: field '{name}' is {what}, not true or false"),
-            Self::Compare(comparison, with) => {
+            Self::IsTrue => format!("filter: field '{name}' is {actual}, not true or false"),
+            Self::Compare(comparison, operand) => {
                 let operator = comparison.as_str();
-                let how = format!("compared ({operator}) with {with}");
-                format!("filter: field '{name}' is {what}, it cannot be {how}")
+                let comparison_text = format!("compared ({operator}) with {operand}");
+                format!("filter: field '{name}' is {actual}, it cannot be {comparison_text}")
             }
             Self::Matches(_) => {
                 format!(
-                    "filter: field '{name}' is {what}, so it cannot be matched with a \
+                    "filter: field '{name}' is {actual}, so it cannot be matched with a \
                      regular expression"
                 )
             }
-            Self::Contains(wanted) => {
-                format!("filter: field '{name}' is {what}, not a list that can contain {wanted}")
+            Self::Contains(needle) => {
+                format!("filter: field '{name}' is {actual}, not a list that can contain {needle}")
             }
         };
         wrong(message).with_detail(FaultDetail::FilterTypeMismatch)

@@ -18,9 +18,11 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, NodeGroup> {
     if names.is_empty() {
-        let all = state.groups.values().map(Arc::as_ref);
+        let groups = state.groups.values().map(Arc::as_ref);
         let rank = |group: &'a NodeGroup| nice_rank(group.name.as_str());
-        return Rows::sorted(all, last_of(from).map(nice_rank), rank, |g| g.name.to_string());
+        return Rows::sorted(groups, last_of(from).map(nice_rank), rank, |group| {
+            group.name.to_string()
+        });
     }
     Rows::named(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_group(&name).ok());
@@ -33,8 +35,9 @@ fn instances<'a>(
     live: Live<'a>,
     group: &NodeGroup,
 ) -> impl Iterator<Item = &'a Arc<Instance>> {
-    let homes = state.nodes_in(group.uuid).filter_map(move |node| live.homes.of(state, node.uuid));
-    homes.flat_map(|home| &home.primary)
+    let by_node =
+        state.nodes_in(group.uuid).filter_map(move |node| live.homes.of(state, node.uuid));
+    by_node.flat_map(|on_node| &on_node.primary)
 }
 
 fn inherited(
@@ -64,50 +67,79 @@ pub(super) const COLUMNS: Columns<NodeGroup> =
     Columns { tables: &[TABLE, PARAMETERS], aliases: &[] };
 
 const TABLE: &[Column<NodeGroup>] = &[
-    column!("name", "Group", Text, "Group name", |_, _, g| text(g.name.as_str())),
-    column!("alloc_policy", "AllocPolicy", Text, "Allocation policy for group", |_, _, g| {
-        text(g.settings.alloc_policy.as_str())
+    column!("name", "Group", Text, "Group name", |_, _, group| text(group.name.as_str())),
+    column!("alloc_policy", "AllocPolicy", Text, "Allocation policy for group", |_, _, group| {
+        text(group.settings.alloc_policy.as_str())
     }),
-    column!("node_cnt", "Nodes", Number, "Number of nodes", |s, _, g| {
-        count(s.nodes_in(g.uuid).count())
+    column!("node_cnt", "Nodes", Number, "Number of nodes", |state, _, group| {
+        count(state.nodes_in(group.uuid).count())
     }),
-    column!("node_list", "NodeList", Other, "List of nodes", |s, _, g| {
-        sorted_names(s.nodes_in(g.uuid).map(|node| node.name.as_str()))
+    column!("node_list", "NodeList", Other, "List of nodes", |state, _, group| {
+        sorted_names(state.nodes_in(group.uuid).map(|node| node.name.as_str()))
     }),
-    column!("pinst_cnt", "Instances", Number, "Number of primary instances", |s, l, g| {
-        count(instances(s, l, g).count())
+    column!(
+        "pinst_cnt",
+        "Instances",
+        Number,
+        "Number of primary instances",
+        |state, live, group| { count(instances(state, live, group).count()) }
+    ),
+    column!(
+        "pinst_list",
+        "InstanceList",
+        Other,
+        "List of primary instances",
+        |state, live, group| {
+            sorted_names(instances(state, live, group).map(|instance| instance.name.as_str()))
+        }
+    ),
+    column!(
+        "ipolicy",
+        "InstancePolicy",
+        Other,
+        "Instance policy of the group",
+        |state, _, group| { inherited(state, group, |defaults| defaults.policy().in_ganeti()) }
+    ),
+    column!(
+        "custom_ipolicy",
+        "CustomInstancePolicy",
+        Other,
+        "Its own policy limits",
+        |_, _, group| { Cell::Value(json!(group.settings.policy)) }
+    ),
+    column!("ndparams", "NDParams", Other, "Node parameters", |state, _, group| {
+        inherited(state, group, node_parameters)
     }),
-    column!("pinst_list", "InstanceList", Other, "List of primary instances", |s, l, g| {
-        sorted_names(instances(s, l, g).map(|instance| instance.name.as_str()))
-    }),
-    column!("ipolicy", "InstancePolicy", Other, "Instance policy of the group", |s, _, g| {
-        inherited(s, g, |defaults| defaults.policy().in_ganeti())
-    }),
-    column!("custom_ipolicy", "CustomInstancePolicy", Other, "Its own policy limits", |_, _, g| {
-        Cell::Value(json!(g.settings.policy))
-    }),
-    column!("ndparams", "NDParams", Other, "Node parameters", |s, _, g| {
-        inherited(s, g, node_parameters)
-    }),
-    column!("custom_ndparams", "CustomNDParams", Other, "Its own node parameters", |_, _, g| {
-        Cell::Value(g.settings.ndparams.to_json())
-    }),
-    column!("diskparams", "DiskParameters", Other, "Disk parameters", |s, _, g| {
-        inherited(s, g, disk_parameters)
+    column!(
+        "custom_ndparams",
+        "CustomNDParams",
+        Other,
+        "Its own node parameters",
+        |_, _, group| { Cell::Value(group.settings.ndparams.to_json()) }
+    ),
+    column!("diskparams", "DiskParameters", Other, "Disk parameters", |state, _, group| {
+        inherited(state, group, disk_parameters)
     }),
     column!(
         "custom_diskparams",
         "CustomDiskParameters",
         Other,
         "Its own disk parameters",
-        |_, _, g| custom_disk_parameters(g)
+        |_, _, group| custom_disk_parameters(group)
     ),
-    column!("tags", "Tags", Other, "Tags", |_, _, g| list(g.tags.iter().cloned())),
-    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, g| number(g.ctime.0)),
-    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, g| number(g.mtime.0)),
-    column!("serial_no", "SerialNo", Number, "Number of changes", |_, _, g| number(g.serial.0)),
-    column!("uuid", "UUID", Text, "Group UUID", |_, _, g| text(g.uuid.to_string())),
+    column!("tags", "Tags", Other, "Tags", |_, _, group| list(group.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, group| number(group.ctime.0)),
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, group| number(
+        group.mtime.0
+    )),
+    column!("serial_no", "SerialNo", Number, "Number of changes", |_, _, group| number(
+        group.serial.0
+    )),
+    column!("uuid", "UUID", Text, "Group UUID", |_, _, group| text(group.uuid.to_string())),
 ];
 
-const PARAMETERS: &[Column<NodeGroup>] =
-    super::node::ndp!(|s, g, name| inherited(s, g, |all| node_parameters(all)[name].take()));
+const PARAMETERS: &[Column<NodeGroup>] = super::node::ndp!(|state, group, name| inherited(
+    state,
+    group,
+    |defaults| node_parameters(defaults)[name].take()
+));

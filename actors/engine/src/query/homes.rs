@@ -29,12 +29,12 @@ impl Homes {
 }
 
 fn look(state: &ClusterState) -> BTreeMap<NodeUuid, AtHome> {
-    let mut homes: BTreeMap<NodeUuid, AtHome> = BTreeMap::new();
+    let mut by_node: BTreeMap<NodeUuid, AtHome> = BTreeMap::new();
     for instance in state.instances.values() {
-        homes.entry(instance.primary).or_default().primary.push(Arc::clone(instance));
+        by_node.entry(instance.primary).or_default().primary.push(Arc::clone(instance));
         if let Some(node) = instance.secondary {
-            homes.entry(node).or_default().secondary.push(Arc::clone(instance));
+            by_node.entry(node).or_default().secondary.push(Arc::clone(instance));
         }
     }
-    homes
+    by_node
 }

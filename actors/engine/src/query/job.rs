@@ -24,23 +24,23 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, JobRecord> {
     if names.is_empty() {
-        let mut all: Vec<&JobRecord> = archived.iter().collect();
-        all.extend(state.jobs.values().map(Arc::as_ref));
-        all.sort_by_key(|job| job.id);
+        let mut jobs: Vec<&JobRecord> = archived.iter().collect();
+        jobs.extend(state.jobs.values().map(Arc::as_ref));
+        jobs.sort_by_key(|job| job.id);
         // A job that was archived during the query appears in both lists.
-        all.dedup_by_key(|job| job.id);
+        jobs.dedup_by_key(|job| job.id);
         let last = last_of(from).and_then(|last| last.parse().ok());
-        return Rows::sorted(all.into_iter(), last, |job| job.id, |job| job.id.to_string());
+        return Rows::sorted(jobs.into_iter(), last, |job| job.id, |job| job.id.to_string());
     }
-    let mut first: BTreeMap<JobId, usize> = BTreeMap::new();
+    let mut first_index: BTreeMap<JobId, usize> = BTreeMap::new();
     for (idx, name) in names.iter().enumerate() {
         if let Ok(id) = name.parse() {
-            first.entry(id).or_insert(idx);
+            first_index.entry(id).or_insert(idx);
         }
     }
     Rows::named(names, from, move |(idx, name)| {
         let id: JobId = name.parse().map_err(|_| unknown("job", name))?;
-        if first.get(&id).is_some_and(|first| *first < idx) {
+        if first_index.get(&id).is_some_and(|first_index| *first_index < idx) {
             return Ok(Row::Again);
         }
         let current = state.jobs.get(&id).map(Arc::as_ref);
@@ -84,68 +84,74 @@ fn log_line(line: &LogLine) -> Value {
 pub(super) const COLUMNS: Columns<JobRecord> = Columns { tables: &[TABLE], aliases: &[] };
 
 const TABLE: &[Column<JobRecord>] = &[
-    column!("id", "ID", Number, "Job ID", |_, _, j| number(j.id.0)),
-    column!("status", "Status", Text, "Job status", |_, l, j| text(status(l, j).as_str())),
-    column!("summary", "Summary", Other, "List of per-opcode summaries", |_, _, j| {
-        of_ops(j, |op| json!(op.input.op.summary()))
+    column!("id", "ID", Number, "Job ID", |_, _, job| number(job.id.0)),
+    column!("status", "Status", Text, "Job status", |_, live, job| text(
+        status(live, job).as_str()
+    )),
+    column!("summary", "Summary", Other, "List of per-opcode summaries", |_, _, job| {
+        of_ops(job, |op| json!(op.input.op.summary()))
     }),
-    column!("priority", "Priority", Number, "Current job priority (19 to -20)", |_, _, j| {
-        Cell::Value(serde_json::Value::from(j.priority()))
+    column!("priority", "Priority", Number, "Current job priority (19 to -20)", |_, _, job| {
+        Cell::Value(serde_json::Value::from(job.priority()))
     }),
     column!(
         Moment: "received_ts",
         "Received",
         Other,
         "Timestamp of when job was received (tuple containing seconds and microseconds)",
-        |_, _, j| time(Some(j.received))
+        |_, _, job| time(Some(job.received))
     ),
     column!(
         Moment: "start_ts",
         "Start",
         Other,
         "Timestamp of job start (tuple containing seconds and microseconds)",
-        |_, _, j| time(j.start)
+        |_, _, job| time(job.start)
     ),
     column!(
         Moment: "end_ts",
         "End",
         Other,
         "Timestamp of job end (tuple containing seconds and microseconds)",
-        |_, _, j| time(j.end)
+        |_, _, job| time(job.end)
     ),
-    column!("archived", "Archived", Bool, "Whether job is archived", |s, _, j| {
-        flag(!s.jobs.contains_key(&j.id))
+    column!("archived", "Archived", Bool, "Whether job is archived", |state, _, job| {
+        flag(!state.jobs.contains_key(&job.id))
     }),
-    column!("ops", "OpCodes", Other, "List of all opcodes", |_, _, j| {
-        list(j.inputs().into_iter())
+    column!("ops", "OpCodes", Other, "List of all opcodes", |_, _, job| {
+        list(job.inputs().into_iter())
     }),
-    column!("opstatus", "OpCode_status", Other, "List of opcodes status", |_, _, j| {
-        of_ops(j, |op| json!(op.status.as_str()))
+    column!("opstatus", "OpCode_status", Other, "List of opcodes status", |_, _, job| {
+        of_ops(job, |op| json!(op.status.as_str()))
     }),
-    column!("opresult", "OpCode_result", Other, "List of opcodes results", |_, _, j| {
-        of_ops(j, OpRecord::shown_result)
+    column!("opresult", "OpCode_result", Other, "List of opcodes results", |_, _, job| {
+        of_ops(job, OpRecord::shown_result)
     }),
-    column!("oplog", "OpCode_log", Other, "List of opcode output logs", |_, _, j| {
-        of_ops(j, |op| Value::Array(op.log.iter().map(log_line).collect()))
+    column!("oplog", "OpCode_log", Other, "List of opcode output logs", |_, _, job| {
+        of_ops(job, |op| Value::Array(op.log.iter().map(log_line).collect()))
     }),
     column!(
         "opstart",
         "OpCode_start",
         Other,
         "List of opcode start timestamps (before acquiring locks)",
-        |_, _, j| of_ops(j, |op| op.start.map_or(Value::Null, moment))
+        |_, _, job| of_ops(job, |op| op.start.map_or(Value::Null, moment))
     ),
     column!(
         "opexec",
         "OpCode_exec",
         Other,
         "List of opcode execution start timestamps (after acquiring locks)",
-        |_, _, j| of_ops(j, |op| op.exec.map_or(Value::Null, moment))
+        |_, _, job| of_ops(job, |op| op.exec.map_or(Value::Null, moment))
     ),
-    column!("opend", "OpCode_end", Other, "List of opcode execution end timestamps", |_, _, j| {
-        of_ops(j, |op| op.end.map_or(Value::Null, moment))
-    }),
-    column!("oppriority", "OpCode_prio", Other, "List of opcode priorities", |_, _, j| {
-        of_ops(j, |op| json!(op.priority()))
+    column!(
+        "opend",
+        "OpCode_end",
+        Other,
+        "List of opcode execution end timestamps",
+        |_, _, job| { of_ops(job, |op| op.end.map_or(Value::Null, moment)) }
+    ),
+    column!("oppriority", "OpCode_prio", Other, "List of opcode priorities", |_, _, job| {
+        of_ops(job, |op| json!(op.priority()))
     }),
 ];

@@ -22,8 +22,8 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, JobFilter> {
     if names.is_empty() {
-        let all = state.filters.values().map(Arc::as_ref);
-        return Rows::sorted(all, last_of(from).map(str::to_owned), rank, rank);
+        let filters = state.filters.values().map(Arc::as_ref);
+        return Rows::sorted(filters, last_of(from).map(str::to_owned), rank, rank);
     }
     Rows::named(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|uuid: FilterUuid| state.filters.get(&uuid));
@@ -33,26 +33,40 @@ pub(super) fn rows<'a>(
 
 pub(super) const COLUMNS: Columns<JobFilter> = Columns { tables: &[TABLE], aliases: &[] };
 
-const TABLE: &[Column<JobFilter>] = &[
-    column!("uuid", "UUID", Text, "Filter UUID", |_, _, f| text(f.uuid.to_string())),
-    column!(
-        "watermark",
-        "Watermark",
-        Number,
-        "Last job before the filter was stored",
-        |_, _, f| { number(f.watermark.0) }
-    ),
-    column!("priority", "Priority", Number, "Lower numbers are tried first", |_, _, f| {
-        number(f.priority)
-    }),
-    column!("predicates", "Predicates", Other, "Conditions on jobs", |_, _, f| {
-        Cell::Value(json!(f.predicates.0))
-    }),
-    column!("action", "Action", Other, "Effect on matching jobs", |_, _, f| match f.action {
-        FilterAction::RateLimit(n) => Cell::Value(json!(["RATE_LIMIT", n])),
-        action => text(action.to_string()),
-    }),
-    column!("reason_trail", "ReasonTrail", Other, "Who stored the filter, and why", |_, _, f| {
-        list(f.reason.iter().map(|reason| json!([reason.source, reason.text, reason.at_ns])))
-    }),
-];
+const TABLE: &[Column<JobFilter>] =
+    &[
+        column!("uuid", "UUID", Text, "Filter UUID", |_, _, filter| text(filter.uuid.to_string())),
+        column!(
+            "watermark",
+            "Watermark",
+            Number,
+            "Last job before the filter was stored",
+            |_, _, filter| { number(filter.watermark.0) }
+        ),
+        column!("priority", "Priority", Number, "Lower numbers are tried first", |_, _, filter| {
+            number(filter.priority)
+        }),
+        column!("predicates", "Predicates", Other, "Conditions on jobs", |_, _, filter| {
+            Cell::Value(json!(filter.predicates.0))
+        }),
+        column!("action", "Action", Other, "Effect on matching jobs", |_, _, filter| match filter
+            .action
+        {
+            FilterAction::RateLimit(limit) => Cell::Value(json!(["RATE_LIMIT", limit])),
+            action => text(action.to_string()),
+        }),
+        column!(
+            "reason_trail",
+            "ReasonTrail",
+            Other,
+            "Who stored the filter, and why",
+            |_, _, filter| {
+                list(
+                    filter
+                        .reason
+                        .iter()
+                        .map(|reason| json!([reason.source, reason.text, reason.at_ns])),
+                )
+            }
+        ),
+    ];

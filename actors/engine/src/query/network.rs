@@ -24,9 +24,11 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, Network> {
     if names.is_empty() {
-        let all = state.networks.values().map(Arc::as_ref);
+        let networks = state.networks.values().map(Arc::as_ref);
         let rank = |network: &'a Network| nice_rank(network.name.as_str());
-        return Rows::sorted(all, last_of(from).map(nice_rank), rank, |n| n.name.to_string());
+        return Rows::sorted(networks, last_of(from).map(nice_rank), rank, |network| {
+            network.name.to_string()
+        });
     }
     Rows::named(names, from, |(_, name)| {
         let found = name.parse().ok().and_then(|name| state.find_network(&name).ok());
@@ -66,13 +68,13 @@ fn map(state: &ClusterState, network: &Network) -> Cell {
 }
 
 fn external(network: &Network) -> Cell {
-    let all = network.external();
-    let words: Vec<String> = if all.size() <= SHOWN_MAX {
-        all.addresses().map(|address| address.to_string()).collect()
+    let reserved = network.external();
+    let items: Vec<String> = if reserved.size() <= SHOWN_MAX {
+        reserved.addresses().map(|address| address.to_string()).collect()
     } else {
-        all.ranges().iter().map(ToString::to_string).collect()
+        reserved.ranges().iter().map(ToString::to_string).collect()
     };
-    text(words.join(", "))
+    text(items.join(", "))
 }
 
 fn groups(state: &ClusterState, network: &Network) -> Cell {
@@ -86,59 +88,79 @@ fn groups(state: &ClusterState, network: &Network) -> Cell {
 
 fn instances<'a>(state: &'a ClusterState, network: &Network) -> impl Iterator<Item = &'a Instance> {
     let uuid = Some(network.uuid);
-    let all = state.instances.values().map(Arc::as_ref);
-    all.filter(move |instance| instance.nics.iter().any(|nic| nic.network == uuid))
+    let instances = state.instances.values().map(Arc::as_ref);
+    instances.filter(move |instance| instance.nics.iter().any(|nic| nic.network == uuid))
 }
 
 pub(super) const COLUMNS: Columns<Network> = Columns { tables: &[TABLE], aliases: &[] };
 
 const TABLE: &[Column<Network>] = &[
-    column!("name", "Network", Text, "Network name", |_, _, n| text(n.name.as_str())),
-    column!("network", "Subnet", Text, "IPv4 subnet", |_, _, n| some(n.subnet)),
-    column!("gateway", "Gateway", Other, "IPv4 gateway", |_, _, n| some(n.gateway)),
-    column!("network6", "IPv6Subnet", Other, "IPv6 subnet", |_, _, n| some(n.subnet6)),
-    column!("gateway6", "IPv6Gateway", Other, "IPv6 gateway", |_, _, n| some(n.gateway6)),
-    column!("mac_prefix", "MacPrefix", Other, "MAC address prefix", |_, _, n| some(n.mac_prefix)),
-    column!("pools", "Pools", Other, "Ranges that ip=pool is limited to", |_, _, n| {
-        list(n.pools.ranges().iter().map(ToString::to_string))
+    column!("name", "Network", Text, "Network name", |_, _, network| text(network.name.as_str())),
+    column!("network", "Subnet", Text, "IPv4 subnet", |_, _, network| some(network.subnet)),
+    column!("gateway", "Gateway", Other, "IPv4 gateway", |_, _, network| some(network.gateway)),
+    column!("network6", "IPv6Subnet", Other, "IPv6 subnet", |_, _, network| some(network.subnet6)),
+    column!("gateway6", "IPv6Gateway", Other, "IPv6 gateway", |_, _, network| some(
+        network.gateway6
+    )),
+    column!("mac_prefix", "MacPrefix", Other, "MAC address prefix", |_, _, network| some(
+        network.mac_prefix
+    )),
+    column!("pools", "Pools", Other, "Ranges that ip=pool is limited to", |_, _, network| {
+        list(network.pools.ranges().iter().map(ToString::to_string))
     }),
-    column!("free_count", "FreeCount", Number, "Number of available addresses", |s, _, n| {
-        number(n_free(s, n))
-    }),
+    column!(
+        "free_count",
+        "FreeCount",
+        Number,
+        "Number of available addresses",
+        |state, _, network| { number(n_free(state, network)) }
+    ),
     column!(
         "reserved_count",
         "ReservedCount",
         Number,
         "Number of reserved addresses",
-        |s, _, n| { number(n_reserved(s, n)) }
+        |state, _, network| { number(n_reserved(state, network)) }
     ),
-    column!("map", "Map", Text, "Free (.) and other (X) addresses", |s, _, n| map(s, n)),
+    column!("map", "Map", Text, "Free (.) and other (X) addresses", |state, _, network| map(
+        state, network
+    )),
     column!(
         "external_reservations",
         "ExternalReservations",
         Text,
         "Addresses kept from instances",
-        |_, _, n| external(n)
+        |_, _, network| external(network)
     ),
-    column!("group_cnt", "NodeGroups", Number, "Number of connected node groups", |s, _, n| {
-        count(s.groups_on(n.uuid).count())
-    }),
+    column!(
+        "group_cnt",
+        "NodeGroups",
+        Number,
+        "Number of connected node groups",
+        |state, _, network| { count(state.groups_on(network.uuid).count()) }
+    ),
     column!(
         "group_list",
         "GroupList",
         Other,
         "Connected node groups (mode, link, VLAN)",
-        |s, _, n| groups(s, n)
+        |state, _, network| groups(state, network)
     ),
-    column!("inst_cnt", "Instances", Number, "Number of instances", |s, _, n| {
-        count(instances(s, n).count())
+    column!("inst_cnt", "Instances", Number, "Number of instances", |state, _, network| {
+        count(instances(state, network).count())
     }),
-    column!("inst_list", "InstanceList", Other, "List of instances", |s, _, n| {
-        sorted_names(instances(s, n).map(|instance| instance.name.as_str()))
+    column!("inst_list", "InstanceList", Other, "List of instances", |state, _, network| {
+        sorted_names(instances(state, network).map(|instance| instance.name.as_str()))
     }),
-    column!("tags", "Tags", Other, "Tags", |_, _, n| list(n.tags.iter().cloned())),
-    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, n| number(n.ctime.0)),
-    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, n| number(n.mtime.0)),
-    column!("serial_no", "SerialNo", Number, "Number of changes", |_, _, n| number(n.serial.0)),
-    column!("uuid", "UUID", Text, "Network UUID", |_, _, n| text(n.uuid.to_string())),
+    column!("tags", "Tags", Other, "Tags", |_, _, network| list(network.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, network| number(
+        network.ctime.0
+    )),
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, network| number(
+        network.mtime.0
+    )),
+    column!("serial_no", "SerialNo", Number, "Number of changes", |_, _, network| number(
+        network.serial.0
+    )),
+    column!("uuid", "UUID", Text, "Network UUID", |_, _, network| text(network.uuid.to_string())),
 ];

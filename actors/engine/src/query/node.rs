@@ -29,9 +29,11 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, Node> {
     if names.is_empty() {
-        let all = state.nodes.values().map(Arc::as_ref);
+        let nodes = state.nodes.values().map(Arc::as_ref);
         let rank = |node: &'a Node| nice_rank(node.name.as_str());
-        return Rows::sorted(all, last_of(from).map(nice_rank), rank, |n| n.name.to_string());
+        return Rows::sorted(nodes, last_of(from).map(nice_rank), rank, |node| {
+            node.name.to_string()
+        });
     }
     Rows::named(names, from, |(_, name)| match state.find_node(name) {
         Ok(node) => Ok(Row::There(node.as_ref())),
@@ -45,13 +47,13 @@ fn of_picture(live: Live<'_>, node: &Node, value: impl Fn(&NodePicture) -> Cell)
         return Cell::Offline;
     }
     match live.picture.node(node.uuid) {
-        Some(picture) if picture.connected => value(picture),
+        Some(observed) if observed.connected => value(observed),
         _ => Cell::NoData,
     }
 }
 
 fn info(live: Live<'_>, node: &Node, value: fn(&NodeInfo) -> Cell) -> Cell {
-    of_picture(live, node, |picture| value(&picture.info))
+    of_picture(live, node, |observed| value(&observed.info))
 }
 
 /// Returns a spindle count of the pool for the cluster's default disk template.
@@ -61,9 +63,9 @@ fn spindles(
     node: &Node,
     count: fn(&PoolReport) -> u32,
 ) -> Cell {
-    of_picture(live, node, |picture| {
+    of_picture(live, node, |observed| {
         let cluster = state.cluster.as_ref().filter(|_| state.has_exclusive_storage(node));
-        let pool = cluster.and_then(|cluster| picture.info.disk_pool(cluster));
+        let pool = cluster.and_then(|cluster| observed.info.disk_pool(cluster));
         pool.map_or(Cell::NoData, |pool| number(count(pool)))
     })
 }
@@ -74,8 +76,8 @@ fn disk_pool(
     node: &Node,
     size: fn(&PoolReport) -> MiB,
 ) -> Cell {
-    of_picture(live, node, |picture| {
-        let pool = state.cluster.as_ref().and_then(|cluster| picture.info.disk_pool(cluster));
+    of_picture(live, node, |observed| {
+        let pool = state.cluster.as_ref().and_then(|cluster| observed.info.disk_pool(cluster));
         pool.map_or(Cell::Unavailable, |pool| number(size(pool).0))
     })
 }
@@ -85,9 +87,9 @@ fn at_home<'a>(
     state: &ClusterState,
     live: Live<'a>,
     node: &Node,
-    of: fn(&AtHome) -> &Vec<Arc<Instance>>,
+    select: fn(&AtHome) -> &Vec<Arc<Instance>>,
 ) -> &'a [Arc<Instance>] {
-    live.homes.of(state, node.uuid).map(|home| of(home).as_slice()).unwrap_or_default()
+    live.homes.of(state, node.uuid).map(|on_node| select(on_node).as_slice()).unwrap_or_default()
 }
 
 fn names(instances: &[Arc<Instance>]) -> Cell {
@@ -134,88 +136,96 @@ pub(super) const COLUMNS: Columns<Node> =
 
 /// Fields from the configuration.
 const CONFIGURED: &[Column<Node>] = &[
-    column!(Name: "name", "Node", Text, "Node name", |_, _, n| text(n.name.as_str())),
-    column!("role", "Role", Text, ROLE_DOC, |s, _, n| text(role(s, n).as_str())),
-    column!("master", "IsMaster", Bool, "Whether node is master", |s, _, n| {
-        flag(s.master == Some(n.uuid))
+    column!(Name: "name", "Node", Text, "Node name", |_, _, node| text(node.name.as_str())),
+    column!("role", "Role", Text, ROLE_DOC, |state, _, node| text(role(state, node).as_str())),
+    column!("master", "IsMaster", Bool, "Whether node is master", |state, _, node| {
+        flag(state.master == Some(node.uuid))
     }),
     column!(
         "master_candidate",
         "MasterC",
         Bool,
         "Whether node is a master candidate",
-        |_, _, n| flag(n.master_candidate)
+        |_, _, node| flag(node.master_candidate)
     ),
     column!(
         "master_capable",
         "MasterCapable",
         Bool,
         "Whether node can become a master candidate",
-        |_, _, n| flag(n.master_capable)
+        |_, _, node| flag(node.master_capable)
     ),
-    column!("offline", "Offline", Bool, "Whether node is marked offline", |_, _, n| {
-        flag(n.offline)
+    column!("offline", "Offline", Bool, "Whether node is marked offline", |_, _, node| {
+        flag(node.offline)
     }),
-    column!("drained", "Drained", Bool, "Whether node is drained", |_, _, n| flag(n.drained)),
-    column!("vm_capable", "VMCapable", Bool, "Whether node can host instances", |_, _, n| {
-        flag(n.vm_capable)
+    column!("drained", "Drained", Bool, "Whether node is drained", |_, _, node| flag(node.drained)),
+    column!("vm_capable", "VMCapable", Bool, "Whether node can host instances", |_, _, node| {
+        flag(node.vm_capable)
     }),
     column!(
         "witness",
         "Witness",
         Bool,
         "Whether node is a witness: it votes but never becomes master",
-        |_, _, n| { flag(n.witness) }
+        |_, _, node| { flag(node.witness) }
     ),
-    column!("powered", "Powered", Bool, "Whether node is thought to be powered on", |s, _, n| {
-        if s.oob_program(n).is_some() { flag(n.powered) } else { Cell::Unavailable }
+    column!(
+        "powered",
+        "Powered",
+        Bool,
+        "Whether node is thought to be powered on",
+        |state, _, node| {
+            if state.oob_program(node).is_some() { flag(node.powered) } else { Cell::Unavailable }
+        }
+    ),
+    column!("pip", "PrimaryIP", Text, "Primary IP address", |_, _, node| text(node.host())),
+    column!("sip", "SecondaryIP", Text, "Secondary IP address", |_, _, node| {
+        node.secondary_ip.map_or_else(|| text(node.host()), |ip| text(ip.to_string()))
     }),
-    column!("pip", "PrimaryIP", Text, "Primary IP address", |_, _, n| text(n.host())),
-    column!("sip", "SecondaryIP", Text, "Secondary IP address", |_, _, n| {
-        n.secondary_ip.map_or_else(|| text(n.host()), |ip| text(ip.to_string()))
+    column!("address", "Address", Text, "Address of the node's daemon", |_, _, node| {
+        text(node.address.clone())
     }),
-    column!("address", "Address", Text, "Address of the node's daemon", |_, _, n| {
-        text(n.address.clone())
+    column!("group", "Group", Text, "Node group", |state, _, node| {
+        state.groups.get(&node.group).map_or(Cell::NoData, |group| text(group.name.as_str()))
     }),
-    column!("group", "Group", Text, "Node group", |s, _, n| {
-        s.groups.get(&n.group).map_or(Cell::NoData, |group| text(group.name.as_str()))
-    }),
-    column!("group.uuid", "GroupUUID", Text, "UUID of node group", |_, _, n| {
-        text(n.group.to_string())
+    column!("group.uuid", "GroupUUID", Text, "UUID of node group", |_, _, node| {
+        text(node.group.to_string())
     }),
     column!(
         "pinst_cnt",
         "Pinst",
         Number,
         "Number of instances with this node as primary",
-        |s, l, n| count(at_home(s, l, n, |home| &home.primary).len())
+        |state, live, node| count(at_home(state, live, node, |on_node| &on_node.primary).len())
     ),
     column!(
         "sinst_cnt",
         "Sinst",
         Number,
         "Number of instances with this node as secondary",
-        |s, l, n| count(at_home(s, l, n, |home| &home.secondary).len())
+        |state, live, node| count(at_home(state, live, node, |on_node| &on_node.secondary).len())
     ),
     column!(
         "pinst_list",
         "PriInstances",
         Other,
         "List of instances with this node as primary",
-        |s, l, n| names(at_home(s, l, n, |home| &home.primary))
+        |state, live, node| names(at_home(state, live, node, |on_node| &on_node.primary))
     ),
     column!(
         "sinst_list",
         "SecInstances",
         Other,
         "List of instances with this node as secondary",
-        |s, l, n| names(at_home(s, l, n, |home| &home.secondary))
+        |state, live, node| names(at_home(state, live, node, |on_node| &on_node.secondary))
     ),
     // Ganeti never shows these two, even if they are set.
-    column!("hv_state", "HypervisorState", Other, "Hypervisor state", |_, _, n| {
-        state_of(&n.hv_state)
+    column!("hv_state", "HypervisorState", Other, "Hypervisor state", |_, _, node| {
+        state_of(&node.hv_state)
     }),
-    column!("disk_state", "DiskState", Other, "Disk state", |_, _, n| state_of(&n.disk_state)),
+    column!("disk_state", "DiskState", Other, "Disk state", |_, _, node| state_of(
+        &node.disk_state
+    )),
 ];
 
 /// Fields that the node reports.
@@ -225,32 +235,48 @@ const LIVE: &[Column<Node>] = &[
         "DTotal",
         Unit,
         "Total storage space on storage unit for instance disk allocation",
-        |s, l, n| disk_pool(s, l, n, |pool| pool.total)
+        |state, live, node| disk_pool(state, live, node, |pool| pool.total)
     ),
-    column!("dfree", "DFree", Unit, "Available storage space on storage unit", |s, l, n| {
-        disk_pool(s, l, n, |pool| pool.free)
-    }),
+    column!(
+        "dfree",
+        "DFree",
+        Unit,
+        "Available storage space on storage unit",
+        |state, live, node| { disk_pool(state, live, node, |pool| pool.free) }
+    ),
     column!(
         "mtotal",
         "MTotal",
         Unit,
         "Total amount of memory of physical machine",
-        |_, l, n| info(l, n, |info| number(info.memory_total.0))
+        |_, live, node| info(live, node, |info| number(info.memory_total.0))
     ),
-    column!("mnode", "MNode", Unit, "Amount of memory used by node (dom0 for Xen)", |_, l, n| {
-        info(l, n, |info| number(info.memory_node.0))
-    }),
-    column!("mfree", "MFree", Unit, "Memory available for instance allocations", |s, l, n| {
-        of_picture(l, n, |picture| number(memory::free(s, n.uuid, &picture.info).0))
-    }),
+    column!(
+        "mnode",
+        "MNode",
+        Unit,
+        "Amount of memory used by node (dom0 for Xen)",
+        |_, live, node| { info(live, node, |info| number(info.memory_node.0)) }
+    ),
+    column!(
+        "mfree",
+        "MFree",
+        Unit,
+        "Memory available for instance allocations",
+        |state, live, node| {
+            of_picture(live, node, |observed| {
+                number(memory::free(state, node.uuid, &observed.info).0)
+            })
+        }
+    ),
     column!(
         "last_totals",
         "LastTotals",
         Other,
         "mtotal, mnode, dtotal and ctotal as last reported, even if the node is down",
-        |s, l, n| {
-            l.picture.node(n.uuid).map_or(Cell::NoData, |NodePicture { info, .. }| {
-                let pool = s.cluster.as_ref().and_then(|cluster| info.disk_pool(cluster));
+        |state, live, node| {
+            live.picture.node(node.uuid).map_or(Cell::NoData, |NodePicture { info, .. }| {
+                let pool = state.cluster.as_ref().and_then(|cluster| info.disk_pool(cluster));
                 Cell::Value(serde_json::json!({
                     "mtotal": info.memory_total, "mnode": info.memory_node,
                     "dtotal": pool.map(|pool| pool.total), "ctotal": info.cpus,
@@ -258,8 +284,8 @@ const LIVE: &[Column<Node>] = &[
             })
         }
     ),
-    column!("ctotal", "CTotal", Number, "Number of logical processors", |_, l, n| {
-        info(l, n, |info| number(info.cpus))
+    column!("ctotal", "CTotal", Number, "Number of logical processors", |_, live, node| {
+        info(live, node, |info| number(info.cpus))
     }),
     column!(
         "cnos",
@@ -267,35 +293,35 @@ const LIVE: &[Column<Node>] = &[
         Number,
         "Number of logical processors used by the node OS (dom0 for Xen)",
         // Guests are ordinary processes, so the node OS may use all processors.
-        |_, l, n| info(l, n, |info| number(info.cpus))
+        |_, live, node| info(live, node, |info| number(info.cpus))
     ),
     column!(
         "cnodes",
         "CNodes",
         Number,
         "Number of NUMA domains on node (if exported by hypervisor)",
-        |_, l, n| info(l, n, |info| said(info.numa_nodes))
+        |_, live, node| info(live, node, |info| said(info.numa_nodes))
     ),
     column!(
         "csockets",
         "CSockets",
         Number,
         "Number of physical CPU sockets (if exported by hypervisor)",
-        |_, l, n| info(l, n, |info| said(info.cpu_sockets))
+        |_, live, node| info(live, node, |info| said(info.cpu_sockets))
     ),
     column!(
         "spfree",
         "SpFree",
         Number,
         "Available spindles in volume group (exclusive storage only)",
-        |s, l, n| spindles(s, l, n, |pool| pool.spindles.free)
+        |state, live, node| spindles(state, live, node, |pool| pool.spindles.free)
     ),
     column!(
         "sptotal",
         "SpTotal",
         Number,
         "Total spindles in volume group (exclusive storage only)",
-        |s, l, n| spindles(s, l, n, |pool| pool.spindles.total)
+        |state, live, node| spindles(state, live, node, |pool| pool.spindles.total)
     ),
     column!(
         "bootid",
@@ -303,8 +329,8 @@ const LIVE: &[Column<Node>] = &[
         Text,
         "Random UUID renewed for each system reboot, can be used for detecting reboots by \
          tracking changes",
-        |_, l, n| {
-            info(l, n, |info| {
+        |_, live, node| {
+            info(live, node, |info| {
                 if info.boot_id.is_nil() { Cell::NoData } else { text(info.boot_id.to_string()) }
             })
         }
@@ -313,8 +339,8 @@ const LIVE: &[Column<Node>] = &[
 
 /// `ndp!(|state, object, name| cell)` defines a column for each node parameter.
 macro_rules! ndp {
-    (|$s:ident, $object:ident, $name:ident| $cell:expr) => {
-        $crate::query::node::ndp!(|$s, $object, $name| $cell;
+    (|$state:ident, $object:ident, $name:ident| $cell:expr) => {
+        $crate::query::node::ndp!(|$state, $object, $name| $cell;
             "cpu_speed", "ndp/cpu_speed", Float;
             "exclusive_storage", "ExclusiveStorage", Bool;
             "oob_program", "OutOfBandProgram", Other;
@@ -325,43 +351,45 @@ macro_rules! ndp {
             "ssh_port", "ndp/ssh_port", Number;
         )
     };
-    (|$s:ident, $object:ident, $name:ident| $cell:expr;
-     $($word:literal, $title:literal, $kind:ident;)*) => {
-        &[$(column!(concat!("ndp/", $word), $title, $kind,
-            concat!("The \"", $word, "\" node parameter"),
-            |$s, _, $object| { let $name = $word; $cell }),)*]
+    (|$state:ident, $object:ident, $name:ident| $cell:expr;
+     $($parameter:literal, $title:literal, $kind:ident;)*) => {
+        &[$(column!(concat!("ndp/", $parameter), $title, $kind,
+            concat!("The \"", $parameter, "\" node parameter"),
+            |$state, _, $object| { let $name = $parameter; $cell }),)*]
     };
 }
 pub(super) use ndp;
 
 const ALL_PARAMETERS: &[Column<Node>] = &[
-    column!("ndparams", "NodeParameters", Other, "Merged node parameters", |s, _, n| {
-        Cell::Value(parameters(s, n))
+    column!("ndparams", "NodeParameters", Other, "Merged node parameters", |state, _, node| {
+        Cell::Value(parameters(state, node))
     }),
     column!(
         "custom_ndparams",
         "CustomNodeParameters",
         Other,
         "Custom node parameters",
-        |_, _, n| { Cell::Value(n.ndparams.to_json()) }
+        |_, _, node| { Cell::Value(node.ndparams.to_json()) }
     ),
 ];
 
-const PARAMETERS: &[Column<Node>] = ndp!(|s, n, name| parameter(s, n, name));
+const PARAMETERS: &[Column<Node>] = ndp!(|state, node, name| parameter(state, node, name));
 
 /// Fields that all configuration objects have.
 const COMMON: &[Column<Node>] = &[
-    column!("tags", "Tags", Other, "Tags", |_, _, n| list(n.tags.iter().cloned())),
-    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, n| number(n.ctime.0)),
-    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, n| number(n.mtime.0)),
+    column!("tags", "Tags", Other, "Tags", |_, _, node| list(node.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, node| number(node.ctime.0)),
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, node| number(
+        node.mtime.0
+    )),
     column!(
         "serial_no",
         "SerialNo",
         Number,
         "Node object serial number, incremented on each modification",
-        |_, _, n| number(n.serial.0)
+        |_, _, node| number(node.serial.0)
     ),
-    column!("uuid", "UUID", Text, "Node UUID", |_, _, n| text(n.uuid.to_string())),
+    column!("uuid", "UUID", Text, "Node UUID", |_, _, node| text(node.uuid.to_string())),
 ];
 
 const ROLE_DOC: &str = "Node role; \"M\" for master, \"C\" for master candidate, \"R\" for \

@@ -70,7 +70,9 @@ impl Size {
             Value::String(text) => self.bytes += text.len(),
             Value::Array(items) => {
                 self.empty += usize::from(items.is_empty());
-                items.iter().for_each(|item| self.add(item));
+                for item in items {
+                    self.add(item);
+                }
             }
             Value::Object(items) => {
                 self.empty += usize::from(items.is_empty());
@@ -174,24 +176,24 @@ impl<'a, T> Rows<'a, T> {
     }
 
     /// Returns one row per object, in the given order.
-    pub(super) fn listed(all: &'a [T], from: Option<&TablePlace>) -> Self {
+    pub(super) fn listed(objects: &'a [T], from: Option<&TablePlace>) -> Self {
         let n_earlier = number(from);
-        let found = Box::new(all.iter().skip(n_earlier).map(|object| Ok(Row::There(object))));
+        let found = Box::new(objects.iter().skip(n_earlier).map(|object| Ok(Row::There(object))));
         Self { found, order: Order::Numbered { n_earlier, is_by_name: false } }
     }
 
     /// Returns the objects that rank after `last`, sorted. Ranks must be unique. `key` identifies
     /// an object in the position of the next page.
     pub(super) fn sorted<K: Ord + 'a>(
-        all: impl Iterator<Item = &'a T>,
+        objects: impl Iterator<Item = &'a T>,
         last: Option<K>,
         rank: impl Fn(&'a T) -> K,
         key: fn(&T) -> String,
     ) -> Self {
-        let ranked = all.map(|object| (rank(object), object));
+        let ranked = objects.map(|object| (rank(object), object));
         let mut rest: Vec<_> =
             ranked.filter(|(rank, _)| last.as_ref().is_none_or(|last| rank > last)).collect();
-        rest.sort_by(|(a, _), (b, _)| a.cmp(b));
+        rest.sort_by(|(left, _), (right, _)| left.cmp(right));
         let found = Box::new(rest.into_iter().map(|(_, object)| Ok(Row::There(object))));
         Self { found, order: Order::Sorted { key } }
     }

@@ -55,8 +55,8 @@ impl Picture {
     }
 
     /// Sets whether nodes may still send their first report. After that, silent nodes are down.
-    pub fn expect_reports(&mut self, is_new: bool) {
-        self.is_new = is_new;
+    pub fn expect_reports(&mut self, expected: bool) {
+        self.is_new = expected;
     }
 
     /// Whether the first report of a node is still expected.
@@ -79,15 +79,16 @@ impl Picture {
 
     /// Replaces the local overrides of a node with the full list that the node has sent, and
     /// returns the new entries.
-    pub fn acted(&mut self, node: NodeUuid, acts: Vec<LocalAct>) -> Vec<LocalAct> {
-        let n_older = acts.len().saturating_sub(LOCAL_ACTS_MAX as usize);
-        let acts: Vec<LocalAct> = acts.into_iter().skip(n_older).map(LocalAct::shortened).collect();
+    pub fn acted(&mut self, node: NodeUuid, actions: Vec<LocalAct>) -> Vec<LocalAct> {
+        let n_older = actions.len().saturating_sub(LOCAL_ACTS_MAX as usize);
+        let actions: Vec<LocalAct> =
+            actions.into_iter().skip(n_older).map(LocalAct::shortened).collect();
         let known = self.local_acts(node);
-        let new = acts.iter().filter(|act| !known.contains(act)).cloned().collect();
-        if acts.is_empty() {
-            drop(self.local_acts.remove(&node))
+        let new = actions.iter().filter(|action| !known.contains(action)).cloned().collect();
+        if actions.is_empty() {
+            self.local_acts.remove(&node);
         } else {
-            drop(self.local_acts.insert(node, acts))
+            self.local_acts.insert(node, actions);
         }
         new
     }
@@ -101,8 +102,13 @@ impl Picture {
     /// Returns the latest local override of an instance on any node.
     #[must_use]
     pub fn last_local_act(&self, instance: InstanceUuid) -> Option<(NodeUuid, &LocalAct)> {
-        let acts = self.local_acts.iter().flat_map(|(node, acts)| acts.iter().map(|a| (*node, a)));
-        acts.filter(|(_, act)| act.instance == instance).max_by_key(|(_, act)| act.at)
+        let actions = self
+            .local_acts
+            .iter()
+            .flat_map(|(node, actions)| actions.iter().map(|action| (*node, action)));
+        actions
+            .filter(|(_, action)| action.instance == instance)
+            .max_by_key(|(_, action)| action.at)
     }
 
     /// Applies a report and returns what the node should send next.
@@ -113,12 +119,15 @@ impl Picture {
                 ReportEvent::Full { info, guests, unreadable } => {
                     let known = self.nodes.get(&node).filter(|known| known.boot == boot);
                     if known.is_none_or(|known| number >= known.next) {
-                        let guests = guests.into_iter().map(|g| (g.instance, g)).collect();
-                        let unreadable = unreadable.into_iter().map(|g| (g.instance, g)).collect();
+                        let guests =
+                            guests.into_iter().map(|guest| (guest.instance, guest)).collect();
+                        let unreadable =
+                            unreadable.into_iter().map(|guest| (guest.instance, guest)).collect();
                         let next = number + 1;
                         let connected = true;
-                        let said = NodePicture { boot, next, connected, info, guests, unreadable };
-                        self.replace(node, said);
+                        let observed =
+                            NodePicture { boot, next, connected, info, guests, unreadable };
+                        self.replace(node, observed);
                     }
                 }
                 event => match self.nodes.get(&node) {
@@ -165,12 +174,12 @@ impl Picture {
         }
     }
 
-    fn replace(&mut self, node: NodeUuid, said: NodePicture) {
+    fn replace(&mut self, node: NodeUuid, observed: NodePicture) {
         self.forget_guests(node);
-        for instance in said.guests.keys() {
+        for instance in observed.guests.keys() {
             self.places.entry(*instance).or_default().push(node);
         }
-        self.nodes.insert(node, Arc::new(said));
+        self.nodes.insert(node, Arc::new(observed));
     }
 
     fn change(&mut self, node: NodeUuid, event: ReportEvent) {
@@ -197,9 +206,9 @@ impl Picture {
     }
 
     fn leave(&mut self, instance: InstanceUuid, node: NodeUuid) {
-        if let Some(places) = self.places.get_mut(&instance) {
-            places.retain(|place| *place != node);
-            if places.is_empty() {
+        if let Some(nodes) = self.places.get_mut(&instance) {
+            nodes.retain(|other| *other != node);
+            if nodes.is_empty() {
                 self.places.remove(&instance);
             }
         }

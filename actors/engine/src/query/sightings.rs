@@ -31,7 +31,9 @@ impl Sightings {
     pub fn note(&mut self, state: &ClusterState, report: &Report) {
         for event in &report.events {
             match event {
-                ReportEvent::Full { .. } => drop(self.nodes.insert(report.node)),
+                ReportEvent::Full { .. } => {
+                    self.nodes.insert(report.node);
+                }
                 ReportEvent::Guest(guest) => {
                     self.instances.entry(guest.instance).or_default();
                 }
@@ -41,7 +43,7 @@ impl Sightings {
                         // The leftover of a migration on another node is not the instance's guest.
                         continue;
                     }
-                    let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up)
+                    let is_ordered = known.is_some_and(|known| known.admin_state != AdminState::Up)
                         || is_being_stopped(state, *instance);
                     self.instances
                         .insert(*instance, Some(GuestEnd { signal: *signal, is_ordered }));
@@ -62,13 +64,14 @@ impl Sightings {
     pub fn take(
         &mut self,
         state: &ClusterState,
-        picture: &Picture,
+        observed: &Picture,
         at: Timestamp,
     ) -> Vec<GuestSeen> {
         let nodes = std::mem::take(&mut self.nodes);
         if !nodes.is_empty() {
-            let at_home = state.instances.values().filter(|i| nodes.contains(&i.primary));
-            for instance in at_home {
+            let primaries =
+                state.instances.values().filter(|instance| nodes.contains(&instance.primary));
+            for instance in primaries {
                 self.instances.entry(instance.uuid).or_default();
             }
         }
@@ -77,11 +80,13 @@ impl Sightings {
         while let Some((id, end)) = self.instances.pop_first() {
             // The target node reports the guest only once, before it becomes the primary.
             let instance = state.instances.get(&id);
-            if instance.is_some_and(|it| it.open_migration.is_some() && is_busy(state, it)) {
+            if instance.is_some_and(|instance| {
+                instance.open_migration.is_some() && is_busy(state, instance)
+            }) {
                 migrating.insert(id, end);
                 continue;
             }
-            let seen = look(state, picture, (id, end), at);
+            let seen = look(state, observed, id, end, at);
             let seen = seen.filter(|seen| state.transition(seen).is_some());
             changed.extend(seen);
             if changed.len() == TRANSITIONS_MAX {
@@ -123,20 +128,21 @@ fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
 /// cannot read the state.
 fn look(
     state: &ClusterState,
-    picture: &Picture,
-    (id, end): (InstanceUuid, Option<GuestEnd>),
+    observed: &Picture,
+    id: InstanceUuid,
+    end: Option<GuestEnd>,
     at: Timestamp,
 ) -> Option<GuestSeen> {
     let instance = state.instances.get(&id)?;
     let node = instance.primary;
-    let known = picture.node(node).filter(|known| known.connected)?;
+    let known = observed.node(node).filter(|known| known.connected)?;
     if known.unreadable.contains_key(&id) {
         return None;
     }
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
     let is_stopped_locally = guest.is_none()
-        && picture.last_local_act(id).is_some_and(|(_, act)| {
-            act.kind == LocalActKind::Stop && act.epoch >= instance.run_epoch
+        && observed.last_local_act(id).is_some_and(|(_, action)| {
+            action.kind == LocalActKind::Stop && action.epoch >= instance.run_epoch
         });
     let ordered = GuestEnd { signal: end.and_then(|end| end.signal), is_ordered: true };
     let end = if is_stopped_locally { Some(ordered) } else { end };

@@ -98,9 +98,9 @@ impl<T> Columns<T> {
             return Fields { fields, unknown_fields };
         }
         let aliases = self.aliases.iter().map(|(alias, _)| self.find(alias).0);
-        let mut all: Vec<FieldDef> = self.iter().map(Column::def).chain(aliases).collect();
-        all.sort_by_cached_key(|def| nice_key(&def.name));
-        Fields { fields: all, unknown_fields: Vec::new() }
+        let mut defs: Vec<FieldDef> = self.iter().map(Column::def).chain(aliases).collect();
+        defs.sort_by_cached_key(|def| nice_key(&def.name));
+        Fields { fields: defs, unknown_fields: Vec::new() }
     }
 }
 
@@ -160,21 +160,22 @@ pub fn configured(
     state: &ClusterState,
     cluster: Option<&ClusterInfo>,
     resource: Resource,
-    (fields, names): (&[String], Names<'_>),
+    fields: &[String],
+    names: Names<'_>,
 ) -> Result<Table, Fault> {
-    let picture = &Picture::past();
+    let observed = &Picture::past();
     let jobs = &BTreeMap::new();
-    let homes = &Homes::default();
-    let live = Live { picture, jobs, archived: &[], locks: &[], cluster, homes };
+    let by_node = &Homes::default();
+    let live = Live { picture: observed, jobs, archived: &[], locks: &[], cluster, homes: by_node };
     table(state, live, Asked { resource, fields, names, filter: None, from: None })
 }
 
 /// Rejects an oversized request before any work is done.
-fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
-    if n_asked <= n_max {
+fn check_number(what: &str, n_requested: usize, n_max: usize) -> Result<(), Fault> {
+    if n_requested <= n_max {
         return Ok(());
     }
-    let text = format!("{n_asked} {what} were requested at once; the limit is {n_max}");
+    let text = format!("{n_requested} {what} were requested at once; the limit is {n_max}");
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
@@ -183,43 +184,43 @@ fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
 /// # Errors
 /// `UnknownEntity` or `ResourceNotUnique` if a requested name is unknown or ambiguous. `WrongInput`
 /// if the filter cannot be applied, or if the request or a single row exceeds its limits.
-pub fn table(state: &ClusterState, live: Live<'_>, asked: Asked<'_>) -> Result<Table, Fault> {
-    check_number("names", asked.names.len(), QUERY_NAMES_MAX)?;
-    check_number("fields", asked.fields.len(), QUERY_FIELDS_MAX)?;
-    let by_name = asked.rows_by_name();
-    let names = by_name.as_deref().unwrap_or(asked.names);
-    match asked.resource {
+pub fn table(state: &ClusterState, live: Live<'_>, query: Asked<'_>) -> Result<Table, Fault> {
+    check_number("names", query.names.len(), QUERY_NAMES_MAX)?;
+    check_number("fields", query.fields.len(), QUERY_FIELDS_MAX)?;
+    let by_name = query.rows_by_name();
+    let names = by_name.as_deref().unwrap_or(query.names);
+    match query.resource {
         Resource::Instance => {
-            let rows = instance::rows(state, names, asked.from);
-            fill(state, live, &instance::COLUMNS, asked, rows)
+            let rows = instance::rows(state, names, query.from);
+            fill(state, live, &instance::COLUMNS, query, rows)
         }
         Resource::Node => {
-            fill(state, live, &node::COLUMNS, asked, node::rows(state, names, asked.from))
+            fill(state, live, &node::COLUMNS, query, node::rows(state, names, query.from))
         }
         Resource::Group => {
-            fill(state, live, &group::COLUMNS, asked, group::rows(state, names, asked.from))
+            fill(state, live, &group::COLUMNS, query, group::rows(state, names, query.from))
         }
         Resource::Network => {
-            fill(state, live, &network::COLUMNS, asked, network::rows(state, names, asked.from))
+            fill(state, live, &network::COLUMNS, query, network::rows(state, names, query.from))
         }
         Resource::Filter => {
-            let rows = job_filter::rows(state, names, asked.from);
-            fill(state, live, &job_filter::COLUMNS, asked, rows)
+            let rows = job_filter::rows(state, names, query.from);
+            fill(state, live, &job_filter::COLUMNS, query, rows)
         }
         Resource::Job => {
-            let rows = job::rows(state, live.archived, names, asked.from);
-            fill(state, live, &job::COLUMNS, asked, rows)
+            let rows = job::rows(state, live.archived, names, query.from);
+            fill(state, live, &job::COLUMNS, query, rows)
         }
         Resource::Lock => fill(
             state,
             live,
             &lock::COLUMNS,
-            asked,
-            lock::rows(state, live.locks, names, asked.from),
+            query,
+            lock::rows(state, live.locks, names, query.from),
         ),
         Resource::Cluster => {
-            let rows = cluster::rows(live.cluster, names, asked.from);
-            fill(state, live, &cluster::COLUMNS, asked, rows)
+            let rows = cluster::rows(live.cluster, names, query.from);
+            fill(state, live, &cluster::COLUMNS, query, rows)
         }
     }
 }
@@ -246,15 +247,15 @@ impl Asked<'_> {
     #[must_use]
     pub fn n_values(&self, state: &ClusterState) -> usize {
         let n_instances = state.instances.len();
-        let (n_objects, n_columns, beside) = match self.resource {
+        let (n_objects, n_columns, overhead) = match self.resource {
             Resource::Instance => (n_instances, instance::COLUMNS.iter().count(), 0),
             // The index of instances by node is built once.
             Resource::Node => (state.nodes.len(), node::COLUMNS.iter().count(), n_instances),
             Resource::Group => (state.groups.len(), group::COLUMNS.iter().count(), n_instances),
             Resource::Network => {
                 // Each network may have a map of thousands of addresses, and scans all instances.
-                let beside = state.networks.len() * (network::VALUES_OF_MAP + n_instances);
-                (state.networks.len(), network::COLUMNS.iter().count(), beside)
+                let overhead = state.networks.len() * (network::VALUES_OF_MAP + n_instances);
+                (state.networks.len(), network::COLUMNS.iter().count(), overhead)
             }
             Resource::Filter => (state.filters.len(), job_filter::COLUMNS.iter().count(), 0),
             Resource::Job => (state.jobs.len(), job::COLUMNS.iter().count(), 0),
@@ -263,8 +264,8 @@ impl Asked<'_> {
         };
         let n_rows = if self.names.is_empty() { n_objects } else { self.names.len() };
         let n_shown = if self.fields.is_empty() { n_columns } else { self.fields.len() };
-        let of_row = n_shown + self.filter.map_or(0, Filter::n_conditions);
-        n_rows * of_row + self.names.len() * VALUES_OF_NAME + beside
+        let per_row = n_shown + self.filter.map_or(0, Filter::n_conditions);
+        n_rows * per_row + self.names.len() * VALUES_OF_NAME + overhead
     }
 
     /// Returns the names that the filter selects, if it only selects by name and `names` is empty.
@@ -288,22 +289,25 @@ fn fill<T>(
     state: &ClusterState,
     live: Live<'_>,
     columns: &Columns<T>,
-    asked: Asked<'_>,
+    query: Asked<'_>,
     mut rows: Rows<'_, T>,
 ) -> Result<Table, Fault> {
-    let shown: Vec<(FieldDef, Option<&Column<T>>)> = if asked.fields.is_empty() {
+    let shown: Vec<(FieldDef, Option<&Column<T>>)> = if query.fields.is_empty() {
         columns.iter().map(|column| (column.def(), Some(column))).collect()
     } else {
-        asked.fields.iter().map(|field| columns.find(field)).collect()
+        query.fields.iter().map(|field| columns.find(field)).collect()
     };
-    let unknown_fields =
-        shown.iter().filter(|(_, c)| c.is_none()).map(|(def, _)| def.name.clone()).collect();
+    let unknown_fields = shown
+        .iter()
+        .filter(|(_, column)| column.is_none())
+        .map(|(def, _)| def.name.clone())
+        .collect();
     let find = |name: &str| {
         let column = columns.find(name).1?;
         Some(FilterField { column, kind: column.kind, compare: column.compare })
     };
-    let filter = asked.filter.map(|filter| FilterCheck::new(filter, &find)).transpose()?;
-    let key = key(asked.resource);
+    let filter = query.filter.map(|filter| FilterCheck::new(filter, &find)).transpose()?;
+    let key = key(query.resource);
     let cell = |row: &Row<'_, T>, column: &Column<T>| match row {
         Row::There(object) => (column.fill)(state, live, object),
         Row::Missing { key: value } if column.name == key => value.clone(),
@@ -326,13 +330,13 @@ fn fill<T>(
             Row::Missing { .. } => {}
             Row::Again => continue,
         }
-        let wanted = match &filter {
+        let is_match = match &filter {
             Some(filter) => {
                 filter.wants(&|column| page.borrow_mut().looked_at(cell(&row, column)))?
             }
             None => true,
         };
-        if wanted {
+        if is_match {
             let cells = shown.iter().map(|(_, column)| match column {
                 Some(column) => cell(&row, column),
                 None => Cell::Unknown,

@@ -10,24 +10,24 @@ use crate::state::ClusterState;
 #[must_use]
 pub fn search_tags(state: &ClusterState, pattern: &Pattern) -> Vec<FoundTag> {
     let mut found = Vec::new();
-    let mut look = |path: String, tags: &[String]| {
+    let mut search = |path: String, tags: &[String]| {
         let tags = tags.iter().filter(|tag| pattern.is_in(tag));
         found.extend(tags.map(|tag| FoundTag { path: path.clone(), tag: tag.clone() }));
     };
     if let Some(cluster) = &state.cluster {
-        look("/cluster".into(), &cluster.tags);
+        search("/cluster".into(), &cluster.tags);
     }
     for instance in state.instances.values() {
-        look(format!("/instances/{}", instance.name), &instance.tags);
+        search(format!("/instances/{}", instance.name), &instance.tags);
     }
     for node in state.nodes.values() {
-        look(format!("/nodes/{}", node.name), &node.tags);
+        search(format!("/nodes/{}", node.name), &node.tags);
     }
     for group in state.groups.values() {
-        look(format!("/nodegroup/{}", group.name), &group.tags);
+        search(format!("/nodegroup/{}", group.name), &group.tags);
     }
     for network in state.networks.values() {
-        look(format!("/network/{}", network.name), &network.tags);
+        search(format!("/network/{}", network.name), &network.tags);
     }
     found.sort();
     found

@@ -45,7 +45,7 @@ impl ClusterState {
             }
             Command::Submit { reign, request, jobs, secrets } => self
                 .check_reign(*reign)
-                .and_then(|()| self.submit(*request, (jobs, secrets), entry.at, out)),
+                .and_then(|()| self.submit(*request, jobs, secrets, entry.at, out)),
             Command::Archive { reign, jobs } => {
                 self.check_reign(*reign).and_then(|()| self.archive(jobs, entry.at, out))
             }
@@ -106,11 +106,11 @@ impl ClusterState {
         change: impl FnOnce(&mut Self) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let before = self.clone();
-        let done = change(self)?;
+        let result = change(self)?;
         if let Some(change) = self.change_since(&before, job) {
             self.emit(HistoryEvent::Change(Box::new(change)), at, out);
         }
-        Ok(done)
+        Ok(result)
     }
 
     fn journal_noting(
@@ -122,9 +122,9 @@ impl ClusterState {
         self.noting_changes(Some(entry.job), at, out, |state| state.journal(entry, at))
     }
 
-    fn check_reign(&self, reign: ReignId) -> Result<(), Fault> {
-        if reign != self.reign {
-            let text = format!("reign {reign} is over, the current one is {}", self.reign);
+    fn check_reign(&self, term: ReignId) -> Result<(), Fault> {
+        if term != self.reign {
+            let text = format!("reign {term} is over, the current one is {}", self.reign);
             return Err(Fault::new(FaultCode::StaleToken, text));
         }
         Ok(())
@@ -170,7 +170,8 @@ impl ClusterState {
     fn submit(
         &mut self,
         request: RequestId,
-        (jobs, secrets): (&[NewJob], &BTreeMap<SecretName, SealedSecret>),
+        jobs: &[NewJob],
+        secrets: &BTreeMap<SecretName, SealedSecret>,
         at: Timestamp,
         out: &mut Vec<Emitted>,
     ) -> Result<Applied, Fault> {
@@ -260,11 +261,11 @@ impl ClusterState {
     pub(super) fn finish_job(&mut self, id: JobId, at: Timestamp) {
         let secrets = &mut self.secrets;
         // A backup repository keeps using the secret of the job that configured it.
-        let is_kept = |name: &SecretName| {
+        let is_in_use = |name: &SecretName| {
             self.repositories
                 .values()
                 .flat_map(|repository| repository.sealed())
-                .any(|kept| kept == name)
+                .any(|used| used == name)
         };
         if let Some(job) = self.jobs.get_mut(&id) {
             let job = Arc::make_mut(job);
@@ -273,10 +274,9 @@ impl ClusterState {
                 op.plan = None;
                 op.input.op.redact();
                 if let Some(params) = op.input.op.secret_mut() {
-                    params
-                        .secret()
-                        .filter(|name| !is_kept(name))
-                        .and_then(|name| secrets.remove(name));
+                    if let Some(name) = params.secret().filter(|name| !is_in_use(name)) {
+                        secrets.remove(name);
+                    }
                     *params = params.redacted().into();
                 }
                 op.steps = Vec::new();

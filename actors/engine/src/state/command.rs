@@ -63,11 +63,7 @@ pub enum Command {
     Job(Box<JobEntry>),
     /// Starts a new attempt of a job whose actor failed. Entries that the old attempt proposed and
     /// that are not applied yet become invalid.
-    Place {
-        /// Proposed under this reign.
-        reign: ReignId,
-        job: JobId,
-    },
+    Place { reign: ReignId, job: JobId },
     /// Changes the configuration outside of a job, for example for join tokens.
     Config {
         reign: ReignId,
@@ -101,24 +97,12 @@ pub enum Command {
         to: u32,
     },
     /// Asks a job to cancel.
-    Cancel {
-        /// Proposed under this reign.
-        reign: ReignId,
-        job: JobId,
-    },
-    /// The clients that submitted these jobs are about to get their ids.
-    Acknowledge {
-        /// Proposed under this reign.
-        reign: ReignId,
-        jobs: Vec<JobId>,
-    },
-    /// Nobody has asked again for what became of these submissions: those of the jobs that were
-    /// neither acknowledged nor begun end as canceled.
-    Expire {
-        /// Proposed under this reign.
-        reign: ReignId,
-        jobs: Vec<JobId>,
-    },
+    Cancel { reign: ReignId, job: JobId },
+    /// Records that the clients that submitted these jobs are about to receive their IDs.
+    Acknowledge { reign: ReignId, jobs: Vec<JobId> },
+    /// Gives up on submissions whose clients never asked for the result again. The jobs that were
+    /// neither acknowledged nor started end as canceled.
+    Expire { reign: ReignId, jobs: Vec<JobId> },
     /// Changes the priority of a job's opcodes that have not started.
     ChangePriority {
         reign: ReignId,

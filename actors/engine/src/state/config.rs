@@ -57,7 +57,7 @@ impl ClusterState {
                 self.set_network(*expected, network, at)
             }
             ConfigDelta::NetworkConnect { network, group, params } => {
-                self.connect_network((*network, *group), params.as_ref(), at)
+                self.connect_network(*network, *group, params.as_ref(), at)
             }
             ConfigDelta::NetworkRemove { network } => self.remove_network(*network),
             ConfigDelta::AddressesReserve { instance, addresses } => {
@@ -82,7 +82,7 @@ impl ClusterState {
             ConfigDelta::OsPrivate { os, parameters } => self.set_os_private(os, parameters),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
-                self.change_cluster(Some(*expected), at, |present| replace(present, cluster))
+                self.change_cluster(Some(*expected), at, |current| replace(current, cluster))
             }
             ConfigDelta::ClusterChange { expected, change } => {
                 self.change_cluster(*expected, at, |cluster| switch(cluster, change, at))
@@ -107,8 +107,9 @@ impl ClusterState {
 
     fn set_os_private(&mut self, os: &str, parameters: &PrivateParams) -> Result<(), Fault> {
         self.os_private.remove(os);
-        let kept = parameters.names().next().map(|_| (os.to_owned(), parameters.clone()));
-        self.os_private.extend(kept);
+        if parameters.names().next().is_some() {
+            self.os_private.insert(os.to_owned(), parameters.clone());
+        }
         Ok(())
     }
 
@@ -140,7 +141,9 @@ impl ClusterState {
         let Some(node) = self.nodes.get(&uuid) else {
             return refuse(FaultCode::UnknownEntity, format!("node {uuid} does not exist"));
         };
-        if let Some(instance) = self.instances.values().find(|i| i.nodes().any(|n| n == uuid)) {
+        if let Some(instance) =
+            self.instances.values().find(|instance| instance.nodes().any(|other| other == uuid))
+        {
             let text = format!("instance {} is still on node {}", instance.name, node.name);
             return refuse(FaultCode::WrongState, text);
         }
@@ -172,19 +175,19 @@ impl ClusterState {
             let text = format!("node {} has changed meanwhile, retry the operation", node.name);
             return Err(Fault::new(FaultCode::WrongState, text).retry_later());
         }
-        let takes_out = change.role.is_some_and(|role| role != NodeRole::Candidate);
-        if master == Some(uuid) && (takes_out || change.master_capable == Some(false)) {
+        let demotes = change.role.is_some_and(|role| role != NodeRole::Candidate);
+        if master == Some(uuid) && (demotes || change.master_capable == Some(false)) {
             let text = format!("node {} is the master and must remain a candidate", node.name);
             return refuse(FaultCode::WrongState, text);
         }
         let node = Arc::make_mut(node);
         let was_candidate = node.role() == NodeRole::Candidate;
-        let held_log = node.is_to_hold_log();
+        let was_raft_member = node.is_to_hold_log();
         change.make(node);
         node.serial = node.serial.next();
         node.mtime = at;
         let is_candidate = node.role() == NodeRole::Candidate;
-        if (was_candidate && !is_candidate) || (held_log && !node.is_to_hold_log()) {
+        if (was_candidate && !is_candidate) || (was_raft_member && !node.is_to_hold_log()) {
             // Copies of the node's keys must not outlive its privileges.
             self.revoke(uuid.into());
         }
@@ -221,11 +224,11 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn forget_tokens(&mut self, forgotten: impl Fn(&JoinTokenRecord) -> bool) {
+    pub(super) fn forget_tokens(&mut self, should_remove: impl Fn(&JoinTokenRecord) -> bool) {
         let hashes: Vec<String> = self
             .tokens
             .iter()
-            .filter(|(_, token)| forgotten(token.as_ref()))
+            .filter(|(_, token)| should_remove(token.as_ref()))
             .map(|(hash, _)| hash.clone())
             .collect();
         for hash in hashes {
@@ -241,7 +244,7 @@ impl ClusterState {
                 let text = format!("node {} is already in the cluster", token.node_name);
                 return refuse(FaultCode::AlreadyExists, text);
             }
-            (present, Some(_)) if present != Some(&token.node) => {
+            (existing, Some(_)) if existing != Some(&token.node) => {
                 let text = format!("node {} is not in the cluster any more", token.node_name);
                 return refuse(FaultCode::UnknownEntity, text);
             }
@@ -311,8 +314,8 @@ impl ClusterState {
             let text = format!("node {primary} cannot be primary and secondary of one instance");
             return refuse(FaultCode::WrongState, text);
         }
-        let mut places = std::iter::once(primary).chain(secondary);
-        match places.find(|node| !self.nodes.contains_key(node)) {
+        let mut nodes = std::iter::once(primary).chain(secondary);
+        match nodes.find(|node| !self.nodes.contains_key(node)) {
             Some(node) => refuse(FaultCode::WrongState, format!("node {node} does not exist")),
             None => Ok(()),
         }
@@ -392,7 +395,7 @@ impl ClusterState {
                 found.growth = *growth;
             }
             InstanceChange::DiskDamage { disks, damage } => mark_damage(instance, disks, *damage),
-            InstanceChange::Snapshots(all) => instance.snapshots.clone_from(all),
+            InstanceChange::Snapshots(snapshots) => instance.snapshots.clone_from(snapshots),
             InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
                 instance.name = name.clone();
@@ -423,25 +426,25 @@ impl ClusterState {
 
     /// Updates the name index and the reservations for a change of an instance.
     fn update_indexes(&mut self, uuid: InstanceUuid, change: &InstanceChange) -> Result<(), Fault> {
-        let present = |state: &Self| state.instances.get(&uuid).cloned();
+        let lookup = |state: &Self| state.instances.get(&uuid).cloned();
         match change {
             InstanceChange::Hardware(hardware) => {
-                let Some(present) = present(self) else { return Ok(()) };
-                self.check_places(present.primary, hardware.secondary)?;
-                self.release(&present);
+                let Some(current) = lookup(self) else { return Ok(()) };
+                self.check_places(current.primary, hardware.secondary)?;
+                self.release(&current);
                 let nics = hardware.nics.clone();
                 let disks = hardware.disks.clone();
-                self.reserve(&Instance { nics, disks, ..Instance::clone(&present) })
+                self.reserve(&Instance { nics, disks, ..Instance::clone(&current) })
             }
             InstanceChange::Rename { name, .. } => {
-                let Some(present) = present(self).filter(|it| it.name != *name) else {
+                let Some(current) = lookup(self).filter(|instance| instance.name != *name) else {
                     return Ok(());
                 };
                 if self.instance_names.insert(name.clone(), uuid).is_some() {
                     let text = format!("instance {name} is already in the cluster");
                     return refuse(FaultCode::AlreadyExists, text);
                 }
-                self.instance_names.remove(&present.name);
+                self.instance_names.remove(&current.name);
                 Ok(())
             }
             _ => Ok(()),
@@ -450,9 +453,9 @@ impl ClusterState {
 }
 
 /// Replaces the cluster's settings and keeps its other fields.
-fn replace(present: &mut Cluster, new: &Cluster) {
-    let Cluster { uuid, ctime, serial, tags, ca_certificate, images, .. } = present.clone();
-    *present = Cluster { uuid, ctime, serial, tags, ca_certificate, images, ..new.clone() };
+fn replace(current: &mut Cluster, new: &Cluster) {
+    let Cluster { uuid, ctime, serial, tags, ca_certificate, images, .. } = current.clone();
+    *current = Cluster { uuid, ctime, serial, tags, ca_certificate, images, ..new.clone() };
 }
 
 fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {

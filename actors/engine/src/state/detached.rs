@@ -14,12 +14,12 @@ impl ClusterState {
     /// Returns all detached disks with their secrets redacted, each with the names of its nodes.
     #[must_use]
     pub fn detached_by_name(&self) -> Vec<(DetachedDisk, Vec<String>)> {
-        let shown = |detached: &Arc<DetachedDisk>| {
-            let mut shown = DetachedDisk::clone(detached);
-            shown.disk.location.redact();
-            (shown, detached.nodes.iter().map(|it| self.name_of_node(*it)).collect())
+        let with_node_names = |detached: &Arc<DetachedDisk>| {
+            let mut redacted = DetachedDisk::clone(detached);
+            redacted.disk.location.redact();
+            (redacted, detached.nodes.iter().map(|node| self.name_of_node(*node)).collect())
         };
-        self.detached.values().map(shown).collect()
+        self.detached.values().map(with_node_names).collect()
     }
 
     /// Checks that a node, or the whole cluster, has no detached disk.
@@ -27,17 +27,19 @@ impl ClusterState {
     /// # Errors
     /// `WrongState` if there is one. The message explains how to delete it.
     pub fn check_nothing_detached(&self, node: Option<NodeUuid>) -> Result<(), Fault> {
-        let mut all = self.detached.values();
-        let Some(found) = all.find(|it| node.is_none_or(|node| it.nodes.contains(&node))) else {
+        let mut disks = self.detached.values();
+        let Some(found) =
+            disks.find(|detached| node.is_none_or(|node| detached.nodes.contains(&node)))
+        else {
             return Ok(());
         };
         let disk = found.disk.uuid;
         let owner = &found.owner;
-        let place =
-            node.map_or("the cluster".into(), |it| format!("node {}", self.name_of_node(it)));
+        let location =
+            node.map_or("the cluster".into(), |node| format!("node {}", self.name_of_node(node)));
         let text = format!(
-            "{place} still has a disk that was detached from instance {owner}; to delete it, run \
-             `gnt-instance modify --disk attach:uuid={disk} INSTANCE` and remove it there"
+            "{location} still has a disk that was detached from instance {owner}; to delete it, \
+             run `gnt-instance modify --disk attach:uuid={disk} INSTANCE` and remove it there"
         );
         refuse(FaultCode::WrongState, text)
     }

@@ -51,12 +51,12 @@ impl ClusterState {
     /// # Errors
     /// The same as for [`ClusterState::differences`].
     pub fn describe(&self, change: &Change) -> Result<Vec<PlannedChange>, serde_json::Error> {
-        let mut all = Vec::new();
+        let mut changes = Vec::new();
 
         if let (Some(old), Some(new)) = (change.master, self.master) {
             let before = self.name_of_node(old).into();
             let after = self.name_of_node(new).into();
-            all.push(PlannedChange {
+            changes.push(PlannedChange {
                 object: ChangedObject::Cluster,
                 field: "master".into(),
                 before,
@@ -64,18 +64,21 @@ impl ClusterState {
             });
         }
         if let Some(old) = &change.cluster {
-            compare_clusters(Some(old), self.cluster.as_ref(), &mut all)?;
+            compare_clusters(Some(old), self.cluster.as_ref(), &mut changes)?;
         }
-        compare_replaced(&change.groups, &self.groups, group, &mut all)?;
-        compare_replaced(&change.networks, &self.networks, network, &mut all)?;
-        compare_replaced(&change.nodes, &self.nodes, node, &mut all)?;
-        compare_replaced(&change.instances, &self.instances, instance, &mut all)?;
-        all.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
-        all.iter_mut().for_each(redact);
+        compare_replaced(&change.groups, &self.groups, group, &mut changes)?;
+        compare_replaced(&change.networks, &self.networks, network, &mut changes)?;
+        compare_replaced(&change.nodes, &self.nodes, node, &mut changes)?;
+        compare_replaced(&change.instances, &self.instances, instance, &mut changes)?;
+        changes.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
+        changes.iter_mut().for_each(redact);
         let mut details = Vec::new();
-        all.into_iter().for_each(|change| split(change, &mut details));
+        for change in changes {
+            split(change, &mut details);
+        }
         for change in &mut details {
-            [&mut change.before, &mut change.after].into_iter().for_each(|it| self.name_ids(it));
+            self.name_ids(&mut change.before);
+            self.name_ids(&mut change.after);
         }
         Ok(details)
     }
@@ -83,7 +86,9 @@ impl ClusterState {
     /// Replaces an object ID, or a list of IDs, with the names of the objects.
     pub fn name_ids(&self, value: &mut Value) {
         if let Value::Array(items) = value {
-            items.iter_mut().for_each(|item| self.name_ids(item));
+            for item in items {
+                self.name_ids(item);
+            }
         } else if let Some(name) = value.as_str().and_then(|id| self.name_of(id.parse().ok()?)) {
             *value = name.into();
         }
@@ -117,12 +122,12 @@ fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
         _ => BTreeSet::new(),
     };
     for key in &keys {
-        let part = |of: &Value| {
-            let part = of.get(key).or_else(|| of.get(key.parse::<usize>().ok()?));
-            part.cloned().unwrap_or_default()
+        let child_of = |parent: &Value| {
+            let child = parent.get(key).or_else(|| parent.get(key.parse::<usize>().ok()?));
+            child.cloned().unwrap_or_default()
         };
-        let before = part(&change.before);
-        let after = part(&change.after);
+        let before = child_of(&change.before);
+        let after = child_of(&change.after);
         if before != after {
             let object = change.object.clone();
             let field = format!("{}.{key}", change.field);
@@ -144,8 +149,11 @@ fn redact(change: &mut PlannedChange) {
             PRIVATE => Some(value),
             _ => None,
         };
-        let private = private.and_then(Value::as_object_mut);
-        private.into_iter().flatten().for_each(|(_, value)| *value = REDACTED.into());
+        if let Some(private) = private.and_then(Value::as_object_mut) {
+            for secret in private.values_mut() {
+                *secret = REDACTED.into();
+            }
+        }
     }
 }
 
@@ -191,13 +199,13 @@ fn compare_clusters(
     after: Option<&Arc<Cluster>>,
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
-    let mut own = Vec::new();
-    compare(before, after, |_| ChangedObject::Cluster, &mut own)?;
-    changes.extend(own.into_iter().filter(|change| change.field != "images"));
+    let mut cluster_changes = Vec::new();
+    compare(before, after, |_| ChangedObject::Cluster, &mut cluster_changes)?;
+    changes.extend(cluster_changes.into_iter().filter(|change| change.field != "images"));
     let [old, new] = [before, after].map(|cluster| {
-        let images = cluster.iter().flat_map(|it| &it.images);
+        let images = cluster.iter().flat_map(|cluster| &cluster.images);
         images
-            .map(|it| (it.uuid, Arc::new(it.clone())))
+            .map(|image| (image.uuid, Arc::new(image.clone())))
             .collect::<OrdMap<gantry_model::ids::ImageUuid, _>>()
     });
     compare_all(&old, &new, |image: &Image| ChangedObject::Image(image.name.to_string()), changes)
@@ -217,7 +225,9 @@ fn compare<T: Serialize>(
             let new_fields = fields(new.as_ref())?;
             let added = new_fields.keys().filter(|field| !old_fields.contains_key(*field));
             for field in old_fields.keys().chain(added) {
-                let value = |of: &Map<String, Value>| of.get(field).cloned().unwrap_or_default();
+                let value = |object_fields: &Map<String, Value>| {
+                    object_fields.get(field).cloned().unwrap_or_default()
+                };
                 let before = value(&old_fields);
                 let after = value(&new_fields);
                 if before != after && !COUNTERS.contains(&field.as_str()) {
@@ -230,7 +240,7 @@ fn compare<T: Serialize>(
         (None, None) => {}
         (old, new) => {
             let Some(present) = old.or(new) else { return Ok(()) };
-            let value = |of: Option<&Arc<T>>| match of {
+            let value = |version: Option<&Arc<T>>| match version {
                 Some(object) => fields(object.as_ref()).map(Value::Object),
                 None => Ok(Value::Null),
             };

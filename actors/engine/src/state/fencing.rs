@@ -84,8 +84,9 @@ impl Fencing {
         answered: &BTreeSet<NodeUuid>,
         now: Timestamp,
     ) -> Vec<FencingEffect> {
-        let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);
-        if !wanted || state.has_ended() {
+        let is_enabled =
+            state.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover);
+        if !is_enabled || state.has_ended() {
             self.silent.clear();
             return Vec::new();
         }
@@ -94,19 +95,20 @@ impl Fencing {
         for node in others.difference(answered) {
             *self.silent.entry(*node).or_default() += 1;
         }
-        let look = Look { state, answered, now };
-        let given_up = self.silent.iter().filter(|(_, looks)| **looks >= SILENT_LOOKS);
-        let mut given_up: Vec<&Node> =
-            given_up.filter_map(|(node, _)| state.nodes.get(node)).map(AsRef::as_ref).collect();
-        given_up.retain(|node| !look.moves(node).is_empty());
+        let poll = Look { state, answered, now };
+        let to_fence = self.silent.iter().filter(|(_, n_missed)| **n_missed >= SILENT_LOOKS);
+        let mut to_fence: Vec<&Node> =
+            to_fence.filter_map(|(node, _)| state.nodes.get(node)).map(AsRef::as_ref).collect();
+        to_fence.retain(|node| !poll.moves(node).is_empty());
         let n_silent = self.silent.len();
-        if !given_up.is_empty() && (n_silent * 2 > others.len() || n_silent > SILENT_MAX) {
+        if !to_fence.is_empty() && (n_silent * 2 > others.len() || n_silent > SILENT_MAX) {
             let silent = self.silent.keys().filter_map(|node| state.nodes.get(node));
             let silent = silent.map(|node| node.name.clone()).collect();
             return vec![FencingEffect::TooMany { silent }];
         }
-        let fenced = state.nodes.values().map(AsRef::as_ref).filter(|n| n.offline && !n.powered);
-        given_up.into_iter().chain(fenced).filter_map(|node| look.rescue(node)).collect()
+        let fenced =
+            state.nodes.values().map(AsRef::as_ref).filter(|node| node.offline && !node.powered);
+        to_fence.into_iter().chain(fenced).filter_map(|node| poll.rescue(node)).collect()
     }
 }
 
@@ -128,28 +130,29 @@ struct Look<'a> {
 impl Look<'_> {
     /// Decides what to do for a node that is due to be fenced or that a fencing job powered off.
     fn rescue(&self, node: &Node) -> Option<FencingEffect> {
-        let of_node = |job: &&JobRecord| is_for(job, &node.name);
+        let is_for_node = |job: &&JobRecord| is_for(job, &node.name);
         let jobs: Vec<&JobRecord> =
-            self.state.jobs.values().map(AsRef::as_ref).filter(of_node).collect();
+            self.state.jobs.values().map(AsRef::as_ref).filter(is_for_node).collect();
         if jobs.iter().any(|job| !job.status().is_final()) {
             return None;
         }
-        let proof = jobs.iter().rposition(|job| proves(job) && job.status() == JobStatus::Success);
-        let moves = self.moves(node);
-        // A machine that people have switched off is their business.
-        if moves.is_empty() || (node.offline && proof.is_none()) {
+        let power_off_index =
+            jobs.iter().rposition(|job| proves(job) && job.status() == JobStatus::Success);
+        let failovers = self.moves(node);
+        // Leave a node alone if an administrator powered it off.
+        if failovers.is_empty() || (node.offline && power_off_index.is_none()) {
             return None;
         }
-        let since = &jobs[proof.map_or(0, |idx| idx + 1)..];
+        let recent = &jobs[power_off_index.map_or(0, |idx| idx + 1)..];
         // Jobs that failed only because the power-off failed do not count as separate failures.
-        let counts =
+        let is_failure =
             |job: &&&JobRecord| job.status() != JobStatus::Success && (node.offline || proves(job));
-        let failed: Vec<&&JobRecord> = since.iter().filter(counts).collect();
+        let failed: Vec<&&JobRecord> = recent.iter().filter(is_failure).collect();
         if let Some(last) = failed.last() {
             let end = last.end.unwrap_or(last.received);
-            let pause = retry_pause(failed.len());
-            let again = Timestamp(end.0.saturating_add(pause.0 * 1000));
-            if !end.has_passed(pause, self.now) {
+            let delay = retry_pause(failed.len());
+            let again = Timestamp(end.0.saturating_add(delay.0 * 1000));
+            if !end.has_passed(delay, self.now) {
                 return Some(FencingEffect::Failed {
                     node: node.name.clone(),
                     job: last.id,
@@ -160,14 +163,14 @@ impl Look<'_> {
         let failover = |op: InstanceFailover| NewJob {
             ops: vec![OpRequest { op: op.into(), common: self.common(node) }],
         };
-        let mut jobs: Vec<NewJob> = moves.into_iter().map(failover).collect();
+        let mut jobs: Vec<NewJob> = failovers.into_iter().map(failover).collect();
         if !node.offline {
             jobs.extend(self.fill_pool(node));
             // All of them depend on the power-off job, which is the first of the batch.
             for (back, job) in (1..).zip(&mut jobs) {
                 let states = vec![JobStatus::Success];
-                let proof = Dependency { job: JobId(0), states, back: Some(back) };
-                job.ops[0].common.depends.push(proof);
+                let on_power_off = Dependency { job: JobId(0), states, back: Some(back) };
+                job.ops[0].common.depends.push(on_power_off);
             }
             jobs.insert(0, self.switch_off(node));
         }
@@ -210,8 +213,9 @@ impl Look<'_> {
 
     /// Builds a failover for each instance that should run on the node and can run elsewhere.
     fn moves(&self, node: &Node) -> Vec<InstanceFailover> {
-        let instances = self.state.instances.values().filter(|i| i.primary == node.uuid);
-        let mut given: BTreeMap<NodeUuid, usize> = BTreeMap::new();
+        let instances =
+            self.state.instances.values().filter(|instance| instance.primary == node.uuid);
+        let mut assigned: BTreeMap<NodeUuid, usize> = BTreeMap::new();
         let failover = |instance: &std::sync::Arc<Instance>| {
             let should_run = instance.admin_state == AdminState::Up;
             if !should_run || self.state.why_it_stays(instance).is_some() {
@@ -219,7 +223,7 @@ impl Look<'_> {
             }
             let target_node = match instance.secondary {
                 Some(other) => self.can_take(other).then_some(None)?,
-                None => Some(self.least_used(node, &mut given)?),
+                None => Some(self.least_used(node, &mut assigned)?),
             };
             Some(InstanceFailover {
                 instance_name: instance.name.clone(),
@@ -236,25 +240,30 @@ impl Look<'_> {
     }
 
     fn can_take(&self, node: NodeUuid) -> bool {
-        let is_heard = self.answered.contains(&node) || self.state.master == Some(node);
+        let is_reachable = self.answered.contains(&node) || self.state.master == Some(node);
         // A node in maintenance may be rebooted at any moment.
-        let is_fit = |node: &Node| !node.offline && node.vm_capable && !node.is_in_maintenance();
-        is_heard && self.state.nodes.get(&node).is_some_and(|node| is_fit(node))
+        let is_usable = |node: &Node| !node.offline && node.vm_capable && !node.is_in_maintenance();
+        is_reachable && self.state.nodes.get(&node).is_some_and(|node| is_usable(node))
     }
 
     /// Picks the target for an instance that could run on any node: the node in the same group
     /// with the fewest instances, counting those already in `assigned`.
-    fn least_used(&self, old: &Node, given: &mut BTreeMap<NodeUuid, usize>) -> Option<NodeName> {
+    fn least_used(
+        &self,
+        failed: &Node,
+        assigned: &mut BTreeMap<NodeUuid, usize>,
+    ) -> Option<NodeName> {
         let can_take = |node: &&std::sync::Arc<Node>| {
-            self.can_take(node.uuid) && !node.drained && node.group == old.group
+            self.can_take(node.uuid) && !node.drained && node.group == failed.group
         };
         let n_instances = |node: NodeUuid| {
-            let there = self.state.instances.values().filter(|i| i.primary == node).count();
-            there + given.get(&node).copied().unwrap_or_default()
+            let n_primaries =
+                self.state.instances.values().filter(|instance| instance.primary == node).count();
+            n_primaries + assigned.get(&node).copied().unwrap_or_default()
         };
         let nodes = self.state.nodes.values().filter(can_take);
         let target = nodes.min_by_key(|node| (n_instances(node.uuid), node.name.clone()))?;
-        *given.entry(target.uuid).or_default() += 1;
+        *assigned.entry(target.uuid).or_default() += 1;
         Some(target.name.clone())
     }
 }
@@ -273,12 +282,12 @@ impl ClusterState {
         if !instance.beparams.over(&cluster.beparams).auto_balance {
             return Some("its backend parameter auto_balance is off".to_owned());
         }
-        let home = self.nodes.get(&instance.primary)?;
-        match self.oob_program(home) {
+        let primary = self.nodes.get(&instance.primary)?;
+        match self.oob_program(primary) {
             Some(_) => None,
             None => Some(format!(
                 "Gantry cannot confirm that node {} is dead: it has no oob_program",
-                home.name
+                primary.name
             )),
         }
     }

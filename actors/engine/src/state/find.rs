@@ -41,12 +41,12 @@ impl ClusterState {
     #[must_use]
     pub fn is_given_up(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
-        let gives_up = |op: &OpCode| match op {
+        let abandons_node = |op: &OpCode| match op {
             OpCode::NodeSetParams(op) => op.offline == Some(true) && op.node_name == node.name,
             OpCode::NodeAdd(op) => op.readd.is_some() && op.node_uuid == node.uuid,
             _ => false,
         };
-        !node.powered || node.offline || self.is_to_be_done(gives_up)
+        !node.powered || node.offline || self.is_to_be_done(abandons_node)
     }
 
     /// Whether an unfinished job will mark this node offline by force. Jobs then do not even wait
@@ -63,10 +63,10 @@ impl ClusterState {
     }
 
     /// Whether an unfinished job has an opcode that matches `predicate`. Dry runs do not count.
-    fn is_to_be_done(&self, wanted: impl Fn(&OpCode) -> bool) -> bool {
+    fn is_to_be_done(&self, predicate: impl Fn(&OpCode) -> bool) -> bool {
         let unfinished = self.unfinished.iter().filter_map(|job| self.jobs.get(job));
         let mut ops = unfinished.flat_map(|job| &job.ops).map(|op| &op.input);
-        ops.any(|input| !input.common.dry_run && wanted(&input.op))
+        ops.any(|input| !input.common.dry_run && predicate(&input.op))
     }
 
     /// Returns the name of a node for display, or its UUID if it is not in the configuration.
@@ -108,64 +108,64 @@ impl ClusterState {
     ///
     /// # Errors
     /// `UnknownEntity` if no node matches, `ResourceNotUnique` if several do.
-    pub fn find_node(&self, typed: &str) -> Result<&Arc<Node>, Fault> {
-        if let Some(node) = typed.parse().ok().and_then(|uuid: NodeUuid| self.nodes.get(&uuid)) {
+    pub fn find_node(&self, input: &str) -> Result<&Arc<Node>, Fault> {
+        if let Some(node) = input.parse().ok().and_then(|uuid: NodeUuid| self.nodes.get(&uuid)) {
             return Ok(node);
         }
-        let name = NodeName::new(typed).map_err(|_| not_known("Node", typed))?;
+        let name = NodeName::new(input).map_err(|_| not_known("Node", input))?;
         let uuid = complete("Node", &self.node_names, &name, NodeName::as_str)?;
-        self.nodes.get(uuid).ok_or_else(|| not_known("Node", typed))
+        self.nodes.get(uuid).ok_or_else(|| not_known("Node", input))
     }
 
     /// Finds an instance by UUID, name or abbreviated name.
     ///
     /// # Errors
     /// `UnknownEntity` if no instance matches, `ResourceNotUnique` if several do.
-    pub fn find_instance(&self, typed: &str) -> Result<&Arc<Instance>, Fault> {
+    pub fn find_instance(&self, input: &str) -> Result<&Arc<Instance>, Fault> {
         let by_uuid = |uuid: InstanceUuid| self.instances.get(&uuid);
-        if let Some(instance) = typed.parse().ok().and_then(by_uuid) {
+        if let Some(instance) = input.parse().ok().and_then(by_uuid) {
             return Ok(instance);
         }
-        let name = InstanceName::new(typed).map_err(|_| not_known("Instance", typed))?;
+        let name = InstanceName::new(input).map_err(|_| not_known("Instance", input))?;
         let uuid = complete("Instance", &self.instance_names, &name, InstanceName::as_str)?;
-        self.instances.get(uuid).ok_or_else(|| not_known("Instance", typed))
+        self.instances.get(uuid).ok_or_else(|| not_known("Instance", input))
     }
 
     /// Finds a node group by UUID or full name.
     ///
     /// # Errors
     /// `UnknownEntity` if no group matches.
-    pub fn find_group(&self, typed: &GroupName) -> Result<&Arc<NodeGroup>, Fault> {
+    pub fn find_group(&self, input: &GroupName) -> Result<&Arc<NodeGroup>, Fault> {
         let by_uuid = |uuid: GroupUuid| self.groups.get(&uuid);
-        let by_name = || self.groups.values().find(|group| group.name == *typed);
-        let found = typed.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
-        found.ok_or_else(|| not_known("Node group", typed.as_str()))
+        let by_name = || self.groups.values().find(|group| group.name == *input);
+        let found = input.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
+        found.ok_or_else(|| not_known("Node group", input.as_str()))
     }
 }
 
 fn complete<'a, N: Ord + Clone, U: Clone>(
-    what: &str,
+    kind: &str,
     names: &'a OrdMap<N, U>,
-    typed: &N,
+    input: &N,
     as_str: fn(&N) -> &str,
 ) -> Result<&'a U, Fault> {
-    if let Some(found) = names.get(typed) {
+    if let Some(found) = names.get(input) {
         return Ok(found);
     }
-    let start = as_str(typed);
+    let prefix = as_str(input);
     // The map is sorted, so all names with this prefix are adjacent.
-    let longer: Vec<(&N, &U)> = names
-        .range(typed.clone()..)
-        .take_while(|(name, _)| as_str(name).starts_with(start))
-        .filter(|(name, _)| as_str(name)[start.len()..].starts_with('.'))
+    let candidates: Vec<(&N, &U)> = names
+        .range(input.clone()..)
+        .take_while(|(name, _)| as_str(name).starts_with(prefix))
+        .filter(|(name, _)| as_str(name)[prefix.len()..].starts_with('.'))
         .collect();
-    match longer.as_slice() {
-        [] => Err(not_known(what, start)),
+    match candidates.as_slice() {
+        [] => Err(not_known(kind, prefix)),
         [(_, found)] => Ok(found),
         several => {
             let names = several.iter().take(CANDIDATES_MAX).map(|(name, _)| as_str(name));
             let names = names.collect::<Vec<_>>().join(", ");
-            let text = format!("{what} {start} is not unique, it could be any of: {names}");
+            let text = format!("{kind} {prefix} is not unique, it could be any of: {names}");
             Err(Fault::new(FaultCode::ResourceNotUnique, text))
         }
     }
@@ -174,16 +174,16 @@ fn complete<'a, N: Ord + Clone, U: Clone>(
 /// Returns Ganeti's error for a missing object that a job should act on. `kind` starts the message,
 /// so it must be capitalized.
 #[must_use]
-pub fn not_known(what: &str, name: &str) -> Fault {
-    Fault::new(FaultCode::UnknownEntity, format!("{what} '{name}' not known"))
+pub fn not_known(kind: &str, name: &str) -> Fault {
+    Fault::new(FaultCode::UnknownEntity, format!("{kind} '{name}' not known"))
 }
 
 /// Returns Ganeti's error for a missing object that a query names.
-pub(crate) fn not_found(what: &str, name: &str) -> Fault {
-    Fault::new(FaultCode::UnknownEntity, format!("{what} name {name} not found"))
+pub(crate) fn not_found(kind: &str, name: &str) -> Fault {
+    Fault::new(FaultCode::UnknownEntity, format!("{kind} name {name} not found"))
 }
 
 /// Returns the error for a missing object for which Ganeti has no message, such as a lock.
-pub(crate) fn unknown(what: &str, name: &str) -> Fault {
-    Fault::new(FaultCode::UnknownEntity, format!("{what} {name} does not exist"))
+pub(crate) fn unknown(kind: &str, name: &str) -> Fault {
+    Fault::new(FaultCode::UnknownEntity, format!("{kind} {name} does not exist"))
 }

@@ -39,7 +39,9 @@ impl ClusterState {
 
     /// The instances whose primary node is in a group.
     pub fn instances_in(&self, group: GroupUuid) -> impl Iterator<Item = &Arc<Instance>> {
-        self.instances.values().filter(move |one| self.group_of(one.primary) == Some(group))
+        self.instances
+            .values()
+            .filter(move |instance| self.group_of(instance.primary) == Some(group))
     }
 
     pub(super) fn add_group(&mut self, group: &NodeGroup) -> Result<(), Fault> {
@@ -104,7 +106,10 @@ impl ClusterState {
         let former = std::mem::replace(&mut node.group, group);
         node.serial = node.serial.next();
         node.mtime = at;
-        [former, group].into_iter().try_for_each(|group| self.change_group(group, at, |_| {}))
+        for group in [former, group] {
+            self.change_group(group, at, |_| {})?;
+        }
+        Ok(())
     }
 }
 

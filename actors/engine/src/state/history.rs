@@ -122,13 +122,13 @@ impl ClusterState {
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         let needed = self.needed_jobs();
-        let mut gone = Vec::new();
+        let mut archived = Vec::new();
         for id in jobs.iter().filter(|id| !needed.contains(id)) {
             if self.evict_job(*id, at, out) {
-                gone.push(*id);
+                archived.push(*id);
             }
         }
-        Ok(Applied::Jobs(gone))
+        Ok(Applied::Jobs(archived))
     }
 
     /// Archives the oldest finished jobs beyond the limit.
@@ -168,11 +168,11 @@ impl ClusterState {
             record.encode().expect("values of the model were encoded before, in the log")
         };
         let mut encoded = encode(&record);
-        let cuts: [fn(&mut JobRecord); 2] = [
+        let truncations: [fn(&mut JobRecord); 2] = [
             |job| job.ops.iter_mut().for_each(|op| op.log.clear()),
             |job| job.ops.iter_mut().for_each(|op| op.result = None),
         ];
-        for shorten in cuts {
+        for shorten in truncations {
             if encoded.len() <= HISTORY_RECORD_BYTES_MAX {
                 break;
             }

@@ -20,9 +20,9 @@ pub const VOTERS_MAX: usize = 5;
 /// How many of `n_eligible` nodes vote: always an odd number. An even number would tolerate no more
 /// failures, but every commit would wait for one more node.
 #[must_use]
-pub fn n_voters(n_able: usize) -> usize {
-    let most = n_able.min(VOTERS_MAX);
-    if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
+pub fn n_voters(n_eligible: usize) -> usize {
+    let limit = n_eligible.min(VOTERS_MAX);
+    if limit.is_multiple_of(2) { limit.saturating_sub(1) } else { limit }
 }
 
 /// The Raft membership.
@@ -97,8 +97,8 @@ impl ClusterState {
         leader: NodeUuid,
         requests: &HolderRequests,
     ) -> BTreeSet<NodeUuid> {
-        let holders = self.nodes.keys().copied().filter(|node| self.is_to_hold(*node, requests));
-        holders.chain([leader]).collect()
+        let members = self.nodes.keys().copied().filter(|node| self.is_to_hold(*node, requests));
+        members.chain([leader]).collect()
     }
 
     /// The next change towards the desired membership; `None` if none is needed or possible now.
@@ -111,23 +111,23 @@ impl ClusterState {
         leader: NodeUuid,
         requests: &HolderRequests,
         membership: &Membership,
-        said: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<HolderStep> {
         let wanted = self.wanted_holders(leader, requests);
         let next =
-            requests.next.or_else(|| self.keeper_of_the_key(leader, requests, membership, said));
-        let voters = self.wanted_voters((leader, next), &wanted, membership, said);
+            requests.next.or_else(|| self.keeper_of_the_key(leader, requests, membership, reports));
+        let voters = self.wanted_voters(leader, next, &wanted, membership, reports);
         if membership.is_joint || voters != membership.voters {
             return Some(HolderStep::Vote(voters));
         }
         if let Some(node) = membership.learners.difference(&wanted).next() {
             return Some(HolderStep::Remove(*node));
         }
-        let waits = |node: &NodeUuid| said.get(node).is_some_and(|said| said.holds);
-        if let Some(node) = wanted.iter().find(|node| !membership.has(node) && waits(node)) {
+        let is_ready = |node: &NodeUuid| reports.get(node).is_some_and(|report| report.holds);
+        if let Some(node) = wanted.iter().find(|node| !membership.has(node) && is_ready(node)) {
             return Some(HolderStep::Add(*node));
         }
-        self.heir((leader, next), requests, &voters, said).map(HolderStep::HandOver)
+        self.heir(leader, next, requests, &voters, reports).map(HolderStep::HandOver)
     }
 
     /// If the leader has lost the cluster key, finds a member that has it. That member becomes the
@@ -137,12 +137,13 @@ impl ClusterState {
         leader: NodeUuid,
         requests: &HolderRequests,
         membership: &Membership,
-        said: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
-        let present = self.trust.key_generation;
-        said.get(&leader).filter(|said| said.lacks_key(present))?;
-        let has_key = |said: &LogHeld| said.holds && !said.lacks_key(present);
-        let mut others = said.iter().filter(|(_, said)| has_key(said)).map(|(node, _)| *node);
+        let generation = self.trust.key_generation;
+        reports.get(&leader).filter(|report| report.lacks_key(generation))?;
+        let has_key = |report: &LogHeld| report.holds && !report.lacks_key(generation);
+        let mut others =
+            reports.iter().filter(|(_, report)| has_key(report)).map(|(node, _)| *node);
         others.find(|node| membership.has(node) && self.may_lead(*node, requests))
     }
 
@@ -150,18 +151,19 @@ impl ClusterState {
     /// longer a candidate, the first voter that responds.
     fn heir(
         &self,
-        (leader, next): (NodeUuid, Option<NodeUuid>),
+        leader: NodeUuid,
+        next: Option<NodeUuid>,
         requests: &HolderRequests,
         voters: &BTreeSet<NodeUuid>,
-        said: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
-        let fits = |node: &NodeUuid| *node != leader && self.may_lead(*node, requests);
+        let is_eligible = |node: &NodeUuid| *node != leader && self.may_lead(*node, requests);
         if next.is_some() {
-            return next.filter(|next| fits(next) && voters.contains(next));
+            return next.filter(|next| is_eligible(next) && voters.contains(next));
         }
-        let stays = self.may_lead(leader, requests) || !self.nodes.contains_key(&leader);
-        let answers = |node: &&NodeUuid| said.get(node).is_some_and(|said| said.holds);
-        voters.iter().filter(answers).find(|node| !stays && fits(node)).copied()
+        let leader_stays = self.may_lead(leader, requests) || !self.nodes.contains_key(&leader);
+        let responds = |node: &&NodeUuid| reports.get(node).is_some_and(|report| report.holds);
+        voters.iter().filter(responds).find(|node| !leader_stays && is_eligible(node)).copied()
     }
 
     /// Selects [`n_voters`] voters, always including the leader.
@@ -172,19 +174,21 @@ impl ClusterState {
     /// the number even.
     fn wanted_voters(
         &self,
-        (leader, next): (NodeUuid, Option<NodeUuid>),
+        leader: NodeUuid,
+        next: Option<NodeUuid>,
         wanted: &BTreeSet<NodeUuid>,
         membership: &Membership,
-        said: &BTreeMap<NodeUuid, LogHeld>,
+        reports: &BTreeMap<NodeUuid, LogHeld>,
     ) -> BTreeSet<NodeUuid> {
-        let present = self.trust.key_generation;
+        let generation = self.trust.key_generation;
         let votes = |node: &NodeUuid| membership.voters.contains(node) && wanted.contains(node);
         // A leader without the cluster key could not issue certificates. Witnesses never get it.
         let may_vote = |node: &NodeUuid| {
-            let is_ready = |said: &LogHeld| self.is_witness(node) || said.key >= Some(present);
+            let is_ready =
+                |report: &LogHeld| self.is_witness(node) || report.key >= Some(generation);
             membership.learners.contains(node)
                 && wanted.contains(node)
-                && said.get(node).is_some_and(is_ready)
+                && reports.get(node).is_some_and(is_ready)
         };
         let others = membership.voters.iter().filter(|node| votes(node));
         let others = others.chain(wanted.iter().filter(|node| may_vote(node)));
@@ -194,13 +198,13 @@ impl ClusterState {
         ranked.extend(candidates);
         ranked.extend(witnesses.first());
         let mut n_ranked = BTreeMap::new();
-        let mut turns = BTreeMap::new();
+        let mut rank_in_group = BTreeMap::new();
         for node in &ranked {
-            let of_group = n_ranked.entry(self.group_of(*node)).or_insert(0);
-            *of_group += 1;
-            turns.insert(*node, *of_group);
+            let n_in_group = n_ranked.entry(self.group_of(*node)).or_insert(0);
+            *n_in_group += 1;
+            rank_in_group.insert(*node, *n_in_group);
         }
-        ranked.sort_by_key(|node| turns[node]);
+        ranked.sort_by_key(|node| rank_in_group[node]);
         let n_voters = n_voters(ranked.len());
         let is_silent = |node: &_| membership.silent.contains(node);
         let n_silent = ranked[..n_voters].iter().filter(|node| is_silent(node)).count();
@@ -209,7 +213,7 @@ impl ClusterState {
             ranked.sort_by_key(is_silent);
         }
         ranked.truncate(n_voters);
-        let heir = next.filter(|next| votes(next) || may_vote(next));
-        ranked.into_iter().chain(heir).collect()
+        let next_leader = next.filter(|next| votes(next) || may_vote(next));
+        ranked.into_iter().chain(next_leader).collect()
     }
 }

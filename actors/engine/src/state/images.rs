@@ -32,32 +32,41 @@ impl ClusterState {
     }
 
     pub(super) fn change_images(&mut self, change: &ImageChange) -> Result<(), Fault> {
-        let gone = |what: &str| {
+        let removed_fault = |what: &str| {
             Fault::new(FaultCode::WrongState, format!("the {what} was removed meanwhile"))
         };
-        let place =
-            |uuid| self.images().iter().position(|it| it.uuid == uuid).ok_or_else(|| gone("image"));
+        let index_of = |uuid| {
+            self.images()
+                .iter()
+                .position(|image| image.uuid == uuid)
+                .ok_or_else(|| removed_fault("image"))
+        };
         let mut images = self.images().to_vec();
         match change {
             ImageChange::Add(image) => {
                 self.check_new_image(&image.name)?;
-                images.insert(images.partition_point(|it| it.name < image.name), (**image).clone());
+                images.insert(
+                    images.partition_point(|other| other.name < image.name),
+                    (**image).clone(),
+                );
             }
             ImageChange::Copied { image, node } => {
-                images[place(*image)?].nodes.insert(*node);
+                images[index_of(*image)?].nodes.insert(*node);
             }
-            ImageChange::Remove(image) => drop(images.remove(place(*image)?)),
+            ImageChange::Remove(image) => drop(images.remove(index_of(*image)?)),
         }
-        if images.iter().flat_map(|it| &it.nodes).any(|node| !self.nodes.contains_key(node)) {
-            return Err(gone("node"));
+        if images.iter().flat_map(|image| &image.nodes).any(|node| !self.nodes.contains_key(node)) {
+            return Err(removed_fault("node"));
         }
-        Arc::make_mut(self.cluster.as_mut().ok_or_else(|| gone("cluster"))?).images = images;
+        Arc::make_mut(self.cluster.as_mut().ok_or_else(|| removed_fault("cluster"))?).images =
+            images;
         Ok(())
     }
 
     /// Forgets a node's image copies. An image without copies stays listed, so the loss is visible.
     pub(super) fn forget_copies(&mut self, node: NodeUuid) {
-        for image in self.cluster.iter_mut().flat_map(|it| &mut Arc::make_mut(it).images) {
+        for image in self.cluster.iter_mut().flat_map(|cluster| &mut Arc::make_mut(cluster).images)
+        {
             image.nodes.remove(&node);
         }
     }

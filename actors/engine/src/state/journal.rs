@@ -67,12 +67,12 @@ impl ClusterState {
                 op.plan = Some(plan.clone());
                 Ok(())
             }),
-            JobFact::Log { op_idx, at: said_at, kind, text, progress } => {
+            JobFact::Log { op_idx, at: logged_at, kind, text, progress } => {
                 self.with_job(entry, |job| {
                     let serial = job.log_serial() + 1;
                     let line = LogLine {
                         serial,
-                        at: *said_at,
+                        at: *logged_at,
                         kind: *kind,
                         text: text.clone(),
                         progress: progress.clone(),

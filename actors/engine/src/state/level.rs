@@ -154,13 +154,13 @@ pub enum LevelDecision {
 /// Decides whether the level may rise. `supported` maps every Raft member, voter or learner, to the
 /// levels that it has just reported, or to `None` if it did not respond.
 #[must_use]
-pub fn next(level: u32, known: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelDecision {
-    let newest = known.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
+pub fn next(level: u32, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelDecision {
+    let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
     if newest <= level {
         return LevelDecision::Newest;
     }
     let to = level + 1;
-    let by: Vec<NodeUuid> = known
+    let by: Vec<NodeUuid> = supported
         .iter()
         .filter(|(_, levels)| !levels.is_some_and(|levels| levels.knows(to)))
         .map(|(node, _)| *node)

@@ -16,9 +16,10 @@ impl ClusterState {
     /// both end.
     #[must_use]
     pub fn is_merging(&self) -> bool {
-        let own = self.cluster.iter().flat_map(|it| &it.tags);
-        let of_nodes = self.nodes.values().flat_map(|it| &it.tags);
-        own.chain(of_nodes).chain(self.instances.values().flat_map(|it| &it.tags)).any(is_merge_tag)
+        let cluster_tags = self.cluster.iter().flat_map(|cluster| &cluster.tags);
+        let node_tags = self.nodes.values().flat_map(|node| &node.tags);
+        let instance_tags = self.instances.values().flat_map(|instance| &instance.tags);
+        cluster_tags.chain(node_tags).chain(instance_tags).any(is_merge_tag)
     }
 
     pub(super) fn hand_over(
@@ -28,7 +29,8 @@ impl ClusterState {
         epochs: &[(InstanceUuid, RunEpoch)],
     ) -> Result<(), Fault> {
         let stopped: BTreeMap<_, _> = epochs.iter().copied().collect();
-        let may_run = |it: &&Arc<Instance>| stopped.get(&it.uuid) != Some(&it.last_epoch());
+        let may_run =
+            |instance: &&Arc<Instance>| stopped.get(&instance.uuid) != Some(&instance.last_epoch());
         if let Some(instance) = self.instances.values().find(may_run) {
             let text = format!("instance {} was created or started meanwhile", instance.name);
             return refuse(FaultCode::WrongState, text);

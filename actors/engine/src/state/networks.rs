@@ -18,20 +18,20 @@ impl ClusterState {
     ///
     /// # Errors
     /// `UnknownEntity` if there is no such network.
-    pub fn find_network(&self, typed: &NetworkName) -> Result<&Arc<Network>, Fault> {
+    pub fn find_network(&self, name: &NetworkName) -> Result<&Arc<Network>, Fault> {
         let by_uuid = |uuid: NetworkUuid| self.networks.get(&uuid);
-        let by_name = || self.networks.values().find(|network| network.name == *typed);
-        let found = typed.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
-        found.ok_or_else(|| not_known("Network", typed.as_str()))
+        let by_name = || self.networks.values().find(|network| network.name == *name);
+        let found = name.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
+        found.ok_or_else(|| not_known("Network", name.as_str()))
     }
 
     /// The addresses of the nodes, and the master IP.
     pub fn cluster_addresses(&self) -> impl Iterator<Item = Address> {
-        let of_nodes = self.nodes.values().flat_map(|node| {
+        let node_ips = self.nodes.values().flat_map(|node| {
             [node.host().trim_matches(['[', ']']).parse().ok(), node.own_secondary_ip()]
         });
-        let master = self.cluster.as_ref().and_then(|cluster| cluster.settings.master_ip);
-        of_nodes.chain([master]).flatten().map(Address)
+        let master_ip = self.cluster.as_ref().and_then(|cluster| cluster.settings.master_ip);
+        node_ips.chain([master_ip]).flatten().map(Address)
     }
 
     /// The groups that are connected to a network.
@@ -64,7 +64,7 @@ impl ClusterState {
         if self.networks.values().any(|other| other.name == *name && other.uuid != network.uuid) {
             return refuse(FaultCode::AlreadyExists, format!("network {name} already exists"));
         }
-        if self.networks.get(&network.uuid).map(|present| present.serial) != expected {
+        if self.networks.get(&network.uuid).map(|current| current.serial) != expected {
             let text = format!("network {name} has changed meanwhile, retry the operation");
             return Err(Fault::new(FaultCode::WrongState, text).retry_later());
         }
@@ -76,7 +76,8 @@ impl ClusterState {
 
     pub(super) fn connect_network(
         &mut self,
-        (network, group): (NetworkUuid, GroupUuid),
+        network: NetworkUuid,
+        group: GroupUuid,
         params: Option<&NicParams>,
         at: Timestamp,
     ) -> Result<(), Fault> {
@@ -102,14 +103,14 @@ impl ClusterState {
         addresses: impl Iterator<Item = (NetworkUuid, Address)>,
     ) -> Result<(), Fault> {
         for (uuid, address) in addresses {
-            let place = match self.networks.get(&uuid) {
+            let location = match self.networks.get(&uuid) {
                 Some(network) => format!("in network {}", network.name),
                 None if uuid == NO_NETWORK => "by an import".to_owned(),
                 None => return Err(no_network(uuid)),
             };
             let owner = self.addresses.entry(uuid).or_default().insert(address, instance);
             if owner.is_some_and(|owner| owner != instance) {
-                let text = format!("IP address {address} is in use {place}");
+                let text = format!("IP address {address} is in use {location}");
                 return refuse(FaultCode::ResourceNotUnique, text);
             }
         }

@@ -66,9 +66,9 @@ impl ClusterState {
             self.nodes.get(id).and_then(|node| self.node_names.remove(&node.name));
         }
         for (id, _) in &change.instances {
-            if let Some(present) = self.instances.get(id).cloned() {
-                self.instance_names.remove(&present.name);
-                self.release(&present);
+            if let Some(current) = self.instances.get(id).cloned() {
+                self.instance_names.remove(&current.name);
+                self.release(&current);
             }
         }
         restore(&mut self.nodes, &change.nodes);
@@ -89,9 +89,16 @@ impl ClusterState {
 pub fn author_of(job: &JobRecord) -> Author {
     let op = job.ops.iter().find(|op| op.end.is_none()).or(job.ops.last());
     let trail = op.map_or(&[][..], |op| &op.input.common.reason);
-    let short = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-    let text = |source| trail.iter().find(|it| it.source == source).map(|it| short(&it.text));
-    let program = || trail.iter().find(|it| it.source != "gnt:user").map(|it| short(&it.source));
+    let truncate = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    let text = |source| {
+        trail.iter().find(|reason| reason.source == source).map(|reason| truncate(&reason.text))
+    };
+    let program = || {
+        trail
+            .iter()
+            .find(|reason| reason.source != "gnt:user")
+            .map(|reason| truncate(&reason.source))
+    };
     Author {
         job: Some(job.id),
         summary: op.map(|op| op.input.op.summary()).unwrap_or_default(),
@@ -101,13 +108,13 @@ pub fn author_of(job: &JobRecord) -> Author {
 }
 
 fn replaced<K: Ord + Copy, T: Eq>(old: &OrdMap<K, Arc<T>>, new: &OrdMap<K, Arc<T>>) -> Old<K, T> {
-    let item = |item| match item {
+    let old_value = |item| match item {
         DiffItem::Add(id, _) => (K::clone(id), None),
         DiffItem::Update { old: (id, old), .. } | DiffItem::Remove(id, old) => {
             (*id, Some(Arc::clone(old)))
         }
     };
-    if old.ptr_eq(new) { Vec::new() } else { old.diff(new).map(item).collect() }
+    if old.ptr_eq(new) { Vec::new() } else { old.diff(new).map(old_value).collect() }
 }
 
 fn restore<K: Ord + Copy, T>(objects: &mut OrdMap<K, Arc<T>>, old: &Old<K, T>) {

@@ -25,9 +25,9 @@ impl ClusterState {
     #[must_use]
     pub fn pool_without(&self, except: &BTreeSet<NodeUuid>) -> PoolStanding {
         let others = || self.nodes.values().filter(|node| !except.contains(&node.uuid));
-        let able = others().filter(|node| node.may_be_candidate()).count();
+        let n_eligible = others().filter(|node| node.may_be_candidate()).count();
         let now = others().filter(|node| node.role() == NodeRole::Candidate).count();
-        PoolStanding { now, wanted: able.min(self.pool_size()) }
+        PoolStanding { now, wanted: n_eligible.min(self.pool_size()) }
     }
 
     /// Whether there are fewer candidates than the configured pool size.
@@ -40,13 +40,13 @@ impl ClusterState {
     /// `except`. No node is ever demoted.
     #[must_use]
     pub fn promotions(&self, size: u32, except: &BTreeSet<NodeUuid>) -> Vec<Arc<Node>> {
-        let stay = self.pool_without(except).now;
+        let n_remaining = self.pool_without(except).now;
         let by_name = self.node_names.values().filter_map(|node| self.nodes.get(node));
-        let able = |node: &&Arc<Node>| {
+        let is_eligible = |node: &&Arc<Node>| {
             node.may_be_candidate() && !node.master_candidate && !except.contains(&node.uuid)
         };
-        let missing = usize::try_from(size).unwrap_or(usize::MAX).saturating_sub(stay);
-        by_name.filter(able).take(missing).cloned().collect()
+        let n_missing = usize::try_from(size).unwrap_or(usize::MAX).saturating_sub(n_remaining);
+        by_name.filter(is_eligible).take(n_missing).cloned().collect()
     }
 
     /// The configured number of candidates.

@@ -31,23 +31,24 @@ impl Reconnecting {
     pub fn step(
         &mut self,
         state: &ClusterState,
-        cut_off: &BTreeSet<InstanceUuid>,
+        disconnected: &BTreeSet<InstanceUuid>,
         now: Timestamp,
     ) -> Vec<NewJob> {
-        self.0.retain(|id, _| cut_off.contains(id));
-        if cut_off.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
+        self.0.retain(|id, _| disconnected.contains(id));
+        if disconnected.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
         let busy = busy(state);
         let mut jobs = Vec::new();
-        for instance in cut_off.iter().filter_map(|id| state.instances.get(id)) {
+        for instance in disconnected.iter().filter_map(|id| state.instances.get(id)) {
             let last = self.0.get(&instance.uuid);
-            let is_due = last.is_none_or(|(at, pause)| at.has_passed(*pause, now));
+            let is_due = last.is_none_or(|(at, delay)| at.has_passed(*delay, now));
             if !is_due || busy.contains(&instance.name) || jobs.len() == STARTS_MAX {
                 continue;
             }
-            let pause = last.map_or(PAUSE_FIRST, |(_, it)| Millis(it.0 * 2).min(PAUSE_LONGEST));
-            self.0.insert(instance.uuid, (now, pause));
+            let delay =
+                last.map_or(PAUSE_FIRST, |(_, previous)| Millis(previous.0 * 2).min(PAUSE_LONGEST));
+            self.0.insert(instance.uuid, (now, delay));
             let source = WATCHER.into();
             let text = "its replicas are not connected".into();
             let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];

@@ -53,7 +53,8 @@ impl ClusterState {
         mut self,
         node: NodeUuid,
         address: Option<String>,
-        (revision, at): (Revision, Timestamp),
+        revision: Revision,
+        at: Timestamp,
     ) -> Result<Self, Fault> {
         if self.cluster.is_none() || self.destroyed {
             return Err(Fault::new(FaultCode::WrongState, "it contains no cluster"));
@@ -85,29 +86,28 @@ impl ClusterState {
         self.free_reserved_addresses();
         self.doubt_instances();
         for member in self.nodes.clone().values() {
-            let is_this = member.uuid == node;
-            let role = match (is_this, member.role()) {
+            let is_survivor = member.uuid == node;
+            let role = match (is_survivor, member.role()) {
                 (true, _) => NodeRole::Candidate,
                 (false, NodeRole::Candidate) => NodeRole::Regular,
                 (false, role) => role,
             };
-            let address = address.clone().filter(|new| is_this && *new != member.address);
+            let address = address.clone().filter(|new| is_survivor && *new != member.address);
             // A witness has the old log, too, so it must be added again.
-            let was_witness = member.witness.then_some(false);
-            if role == member.role() && address.is_none() && was_witness.is_none() {
+            let witness = member.witness.then_some(false);
+            if role == member.role() && address.is_none() && witness.is_none() {
                 continue;
             }
             if let Some(member) = self.nodes.get_mut(&member.uuid) {
                 let member = Arc::make_mut(member);
-                let witness = was_witness;
-                let master_capable = is_this.then_some(true);
+                let master_capable = is_survivor.then_some(true);
                 let change =
                     NodeChange { address, witness, master_capable, ..NodeChange::role(role) };
                 change.make(member);
                 member.serial = member.serial.next();
                 member.mtime = at;
             }
-            if !is_this {
+            if !is_survivor {
                 self.revoke(member.uuid.into());
             }
         }
@@ -125,7 +125,9 @@ impl ClusterState {
                 instance.unstopped = others.collect();
                 // The growth may have finished since, and a guest may have used the new space.
                 let growths = instance.disks.iter_mut().filter_map(|disk| disk.growth.as_mut());
-                growths.for_each(|growth| growth.epoch = RunEpoch(u64::MAX));
+                for growth in growths {
+                    growth.epoch = RunEpoch(u64::MAX);
+                }
             }
         }
     }
@@ -176,8 +178,8 @@ mod tests {
     }
 
     fn begun(state: ClusterState, now: Timestamp) -> ClusterState {
-        let at = (Revision(1_000_000_000), now);
-        state.begun_anew(node_id(2), Some("192.0.2.77:1811".into()), at).expect("goes on")
+        let address = Some("192.0.2.77:1811".into());
+        state.begun_anew(node_id(2), address, Revision(1_000_000_000), now).expect("recovers")
     }
 
     fn with_two_candidates() -> Log {
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_holds_the_log_and_the_others_are_none_of_its_holders() {
+    fn recovering_node_becomes_the_only_candidate() {
         let log = with_two_candidates();
         let state = anew(log.state.clone());
         let role = |number| state.nodes[&node_id(number)].role();
@@ -205,20 +207,20 @@ mod tests {
         let mut log = with_two_candidates();
         log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
         let state = anew(log.state);
-        let known = &state.instances[&instance(1).uuid];
-        assert!(!known.unstopped.contains(&known.primary));
-        assert_eq!(known.unstopped.len(), state.nodes.len() - 1);
+        let recovered = &state.instances[&instance(1).uuid];
+        assert!(!recovered.unstopped.contains(&recovered.primary));
+        assert_eq!(recovered.unstopped.len(), state.nodes.len() - 1);
     }
 
     #[test]
-    fn nothing_is_started_until_somebody_has_looked() {
+    fn watcher_is_paused_after_a_recovery() {
         let state = anew(with_two_candidates().state);
         let months = Timestamp(7 + 90 * 24 * 3600 * 1_000_000);
         assert!(state.watcher_pause(months).is_some());
     }
 
     #[test]
-    fn numbers_that_may_have_been_given_are_not_given_again() {
+    fn job_ids_attempts_and_epochs_are_not_reused() {
         let mut log = with_two_candidates();
         let job = log.submit(new_job(1));
         let before = log.state.clone();
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_history_and_one_of_an_old_copy_share_no_numbers() {
+    fn two_recoveries_of_the_same_state_share_no_numbers() {
         const HOUR: u64 = 3600;
         let at = |hour: u64| Timestamp((YEAR_2020 + 1_000_000 * HOUR + hour * HOUR) * 1_000_000);
         let copy = with_two_candidates().state.clone();
@@ -247,11 +249,12 @@ mod tests {
     }
 
     #[test]
-    fn a_state_without_a_cluster_or_for_a_stranger_begins_nothing() {
-        let at = (Revision(9), Timestamp(0));
-        let empty = ClusterState::default().begun_anew(node_id(1), None, at);
-        assert_eq!(empty.expect_err("nothing there").code, FaultCode::WrongState);
-        let stranger = with_two_candidates().state.begun_anew(node_id(77), None, at);
-        assert_eq!(stranger.expect_err("a stranger").code, FaultCode::UnknownEntity);
+    fn recovery_fails_without_a_cluster_or_for_an_unknown_node() {
+        let revision = Revision(9);
+        let at = Timestamp(0);
+        let empty = ClusterState::default().begun_anew(node_id(1), None, revision, at);
+        assert_eq!(empty.expect_err("no cluster").code, FaultCode::WrongState);
+        let unknown = with_two_candidates().state.begun_anew(node_id(77), None, revision, at);
+        assert_eq!(unknown.expect_err("unknown node").code, FaultCode::UnknownEntity);
     }
 }

@@ -30,14 +30,14 @@ impl ClusterState {
     pub fn describe_stale(&self, stale: StaleReplica) -> String {
         let node = self.name_of_node(stale.node);
         let since = stale.since.to_utc_text();
-        let lack = match stale.reason {
+        let problem = match stale.reason {
             StaleReason::Incomplete => "was being copied, and may lack any write",
             StaleReason::Failed => "has lost its storage, and has missed all writes",
             StaleReason::Behind | StaleReason::MaybeDiverged | StaleReason::Diverged => {
                 "has missed all writes"
             }
         };
-        format!("the replica on node {node} {lack} since {since}")
+        format!("the replica on node {node} {problem} since {since}")
     }
 
     /// Converts a rejection into a fault that tells the operator how to proceed.
@@ -113,17 +113,18 @@ impl ClusterState {
             _ => return,
         };
         let mirrored_disks = |state: &Self| -> Vec<DiskUuid> {
-            let instance = state.instances.get(&uuid).filter(|found| found.secondary.is_some());
-            instance.iter().flat_map(|found| &found.disks).map(|disk| disk.uuid).collect()
+            let instance =
+                state.instances.get(&uuid).filter(|instance| instance.secondary.is_some());
+            instance.iter().flat_map(|instance| &instance.disks).map(|disk| disk.uuid).collect()
         };
-        let present = mirrored_disks(self);
+        let current = mirrored_disks(self);
         for disk in mirrored_disks(before) {
-            if !present.contains(&disk) && !self.detached.contains_key(&disk) {
+            if !current.contains(&disk) && !self.detached.contains_key(&disk) {
                 self.replicas.remove(&disk);
             }
         }
         if let Some(instance) = self.instances.get(&uuid).cloned() {
-            for disk in present {
+            for disk in current {
                 self.track_disk(&instance, disk, is_new_run, at);
             }
         }

@@ -17,7 +17,9 @@ impl ClusterState {
     /// Copies the current addresses and parameters into the links of an instance's disks.
     pub fn relink(&self, instance: &mut Instance) {
         let address = |node: Option<NodeUuid>| {
-            let Some(node) = node.and_then(|it| self.nodes.get(&it)) else { return String::new() };
+            let Some(node) = node.and_then(|uuid| self.nodes.get(&uuid)) else {
+                return String::new();
+            };
             node.own_secondary_ip().map_or_else(|| node.host().to_owned(), |ip| ip.to_string())
         };
         let Some(defaults) = self.defaults_on(instance.primary) else { return };
@@ -37,7 +39,7 @@ impl ClusterState {
     /// Refreshes the links that a change may have made stale, without changing serial numbers. This
     /// also corrects an outdated link that a job writes back.
     pub(super) fn relink_after(&mut self, delta: &ConfigDelta) {
-        let concerned: Vec<&Arc<Instance>> = match delta {
+        let affected: Vec<&Arc<Instance>> = match delta {
             ConfigDelta::InstanceAdd(new) => Vec::from_iter(self.instances.get(&new.uuid)),
             ConfigDelta::InstanceChange { instance, .. } => {
                 Vec::from_iter(self.instances.get(instance))
@@ -46,18 +48,19 @@ impl ClusterState {
             | ConfigDelta::NodeAssign { .. }
             | ConfigDelta::GroupSet { .. }
             | ConfigDelta::ClusterSet { .. } => {
-                self.instances.values().filter(|it| it.secondary.is_some()).collect()
+                self.instances.values().filter(|instance| instance.secondary.is_some()).collect()
             }
             _ => return,
         };
-        let has_link = |it: &&Arc<Instance>| it.disks.iter().any(|it| it.location.link().is_some());
+        let has_link = |instance: &&Arc<Instance>| {
+            instance.disks.iter().any(|disk| disk.location.link().is_some())
+        };
         let refreshed = |old: &Arc<Instance>| {
             let mut new = Instance::clone(old);
             self.relink(&mut new);
             (new != **old).then(|| (new.uuid, Arc::new(new)))
         };
-        let changed: Vec<_> =
-            concerned.into_iter().filter(has_link).filter_map(refreshed).collect();
+        let changed: Vec<_> = affected.into_iter().filter(has_link).filter_map(refreshed).collect();
         self.instances.extend(changed);
     }
 

@@ -28,7 +28,7 @@ const RUNNING_MAX: usize = 4;
 impl ClusterState {
     fn erase_unused_secrets(&mut self, old: Option<&Repository>) {
         for name in old.iter().flat_map(|old| old.sealed()) {
-            if !self.repositories.values().flat_map(|other| other.sealed()).any(|kept| kept == name)
+            if !self.repositories.values().flat_map(|other| other.sealed()).any(|used| used == name)
             {
                 self.secrets.remove(name);
             }
@@ -103,7 +103,9 @@ impl Rounds {
     ) -> (Vec<NewJob>, Vec<RepositoryChange>) {
         self.0.retain(|name, round| {
             let repository = state.repositories.get(name);
-            repository.is_some_and(|it| !it.schedule.is_empty() && it.done_until < round.due)
+            repository.is_some_and(|repository| {
+                !repository.schedule.is_empty() && repository.done_until < round.due
+            })
         });
         let mut jobs = Vec::new();
         let mut ends = Vec::new();
@@ -128,15 +130,21 @@ impl Round {
         jobs: &mut Vec<NewJob>,
     ) -> bool {
         let name = Some(repository.name.clone());
-        let mut busy = BTreeSet::new();
+        let mut busy_nodes = BTreeSet::new();
         let mut n_running = 0;
         for (id, record) in &state.jobs {
             match scheduled(record) {
                 Some((OpCode::BackupCreate(op), due)) if op.repository == name => {
-                    self.served.extend((due == self.due).then(|| op.instance_name.clone()));
+                    if due == self.due {
+                        self.served.insert(op.instance_name.clone());
+                    }
                     if state.unfinished.contains(id) {
                         n_running += 1;
-                        busy.extend(state.instance_by_name(&op.instance_name).map(|it| it.primary));
+                        busy_nodes.extend(
+                            state
+                                .instance_by_name(&op.instance_name)
+                                .map(|instance| instance.primary),
+                        );
                     }
                 }
                 Some((OpCode::BackupPrune(op), due))
@@ -147,9 +155,9 @@ impl Round {
                 _ => {}
             }
         }
-        let left = state.instances.values().filter(|it| is_covered(it, repository));
-        for instance in left.filter(|it| !self.served.contains(&it.name)) {
-            if n_running < RUNNING_MAX && busy.insert(instance.primary) {
+        let covered = state.instances.values().filter(|instance| is_covered(instance, repository));
+        for instance in covered.filter(|instance| !self.served.contains(&instance.name)) {
+            if n_running < RUNNING_MAX && busy_nodes.insert(instance.primary) {
                 n_running += 1;
                 let instance_name = instance.name.clone();
                 let repository_name = name.clone();

@@ -14,14 +14,14 @@ impl ClusterState {
     /// stops before its next opcode: an opcode whose start is in the log is not canceled.
     pub(super) fn cancel(&mut self, id: JobId, at: Timestamp) -> Result<(), Fault> {
         let job = self.unfinished_job(id)?;
-        let untouched = job.status() == JobStatus::Queued && job.start.is_none();
+        let is_unstarted = job.status() == JobStatus::Queued && job.start.is_none();
         self.change_job(id, |job| {
             job.cancel = true;
-            if untouched {
+            if is_unstarted {
                 end_unfinished_ops(job, JobStatus::Canceled, &canceled(id), at);
             }
         });
-        if untouched {
+        if is_unstarted {
             self.finish_job(id, at);
         }
         Ok(())

@@ -65,15 +65,15 @@ impl ClusterState {
     /// Records the reports that are still changes, and ignores the rest.
     pub(super) fn note_transitions(
         &mut self,
-        all: &[GuestSeen],
+        reports: &[GuestSeen],
         at: Timestamp,
         out: &mut Vec<Emitted>,
     ) -> Result<(), Fault> {
-        if all.len() > TRANSITIONS_MAX {
+        if reports.len() > TRANSITIONS_MAX {
             let text = format!("more than {TRANSITIONS_MAX} transitions in one entry");
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
-        for seen in all {
+        for seen in reports {
             for transition in [self.end_before(seen), self.transition(seen)].into_iter().flatten() {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
                 let past = GuestPast::after(former, transition);
@@ -100,11 +100,11 @@ fn cause_of(
     state: GuestState,
     epoch: RunEpoch,
 ) -> Option<TransitionCause> {
-    let same_start = last.filter(|last| last.epoch == epoch);
-    if same_start.is_some_and(|last| last.state == Some(state)) {
+    let same_run = last.filter(|last| last.epoch == epoch);
+    if same_run.is_some_and(|last| last.state == Some(state)) {
         return None;
     }
-    Some(match (state, same_start.map(|last| last.state)) {
+    Some(match (state, same_run.map(|last| last.state)) {
         (GuestState::Shutdown, _) => TransitionCause::UserDown,
         (
             GuestState::Moved | GuestState::Leaving,

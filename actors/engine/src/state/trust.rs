@@ -65,7 +65,8 @@ impl ClusterState {
         let issued = &mut self.trust_mut().issued;
         issued.insert(holder, record.clone());
         if issued.len() > ISSUED_MAX
-            && let Some(oldest) = issued.iter().min_by_key(|(_, r)| r.at).map(|(who, _)| *who)
+            && let Some(oldest) =
+                issued.iter().min_by_key(|(_, record)| record.at).map(|(holder, _)| *holder)
         {
             issued.remove(&oldest);
         }
@@ -79,7 +80,8 @@ impl ClusterState {
         let revoked = &mut self.trust_mut().revoked;
         revoked.insert(holder, revision);
         if revoked.len() > REVOKED_MAX
-            && let Some(oldest) = revoked.iter().min_by_key(|(_, at)| **at).map(|(who, _)| *who)
+            && let Some(oldest) =
+                revoked.iter().min_by_key(|(_, at)| **at).map(|(holder, _)| *holder)
         {
             revoked.remove(&oldest);
         }
@@ -117,11 +119,11 @@ impl ClusterState {
     }
 
     fn check_generation(&self, generation: KeyGeneration) -> Result<(), Fault> {
-        let present = self.trust.key_generation;
-        if generation == present && present != KeyGeneration::default() {
+        let current = self.trust.key_generation;
+        if generation == current && current != KeyGeneration::default() {
             return Ok(());
         }
-        let text = format!("the cluster key has generation {present}, not {generation}");
+        let text = format!("the cluster key has generation {current}, not {generation}");
         Err(Fault::new(FaultCode::WrongState, text).retry_later())
     }
 
@@ -131,12 +133,12 @@ impl ClusterState {
         expected: KeyGeneration,
         secrets: &BTreeMap<SecretName, SealedSecret>,
     ) -> Result<(), Fault> {
-        let present = self.trust.key_generation;
-        if expected != present {
-            let text = format!("the cluster key has generation {present}, not {expected}");
+        let current = self.trust.key_generation;
+        if expected != current {
+            let text = format!("the cluster key has generation {current}, not {expected}");
             return refuse(FaultCode::WrongState, text);
         }
-        let next = present.next();
+        let next = current.next();
         if let Some(missing) = self.secrets.keys().find(|name| !secrets.contains_key(*name)) {
             let text = format!("secret {missing} is not sealed with the new key");
             return refuse(FaultCode::WrongState, text);

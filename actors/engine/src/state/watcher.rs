@@ -80,17 +80,17 @@ impl Watcher {
         if self.down.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
-        let settled = self.down.iter().filter(|(_, since)| since.has_passed(SETTLED, now));
+        let overdue = self.down.iter().filter(|(_, since)| since.has_passed(SETTLED, now));
         let due: Vec<&Arc<Instance>> =
-            settled.filter_map(|(id, _)| state.instances.get(id)).collect();
+            overdue.filter_map(|(id, _)| state.instances.get(id)).collect();
         if due.is_empty() {
             return Vec::new();
         }
         let busy = busy(state);
-        let tried = tried(state);
+        let restarts = tried(state);
         let mut effects = Vec::new();
         for instance in due.into_iter().filter(|instance| !busy.contains(&instance.name)) {
-            let ends = tried.get(&instance.name).map(Vec::as_slice).unwrap_or_default();
+            let ends = restarts.get(&instance.name).map(Vec::as_slice).unwrap_or_default();
             let attempts = attempts(ends, state.died_at(instance.uuid).unwrap_or(now));
             if attempts.len() >= ATTEMPTS_MAX {
                 if self.given_up.insert(instance.uuid) {

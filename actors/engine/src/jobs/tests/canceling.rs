@@ -36,7 +36,7 @@ fn a_job_that_waits_for_locks_stops_waiting() {
     assert!(!driver.table.is_waiting(driver.job) || driver.record().status().is_final());
     driver.run();
     assert_eq!(statuses(&driver), [JobStatus::Canceled]);
-    assert!(!driver.table.is_waiting(driver.job), "its request still stands in the queue");
+    assert!(!driver.table.is_waiting(driver.job), "the lock request is still queued");
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
     driver.vacate();
     driver.check_ended();
@@ -45,7 +45,7 @@ fn a_job_that_waits_for_locks_stops_waiting() {
 
 // covers: Q34
 #[test]
-fn people_see_that_a_job_is_being_canceled() {
+fn a_canceled_job_shows_as_canceling() {
     let mut driver = Driver::new(vec![OpScript::new([]), OpScript::new([create(0)])]);
     driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
     driver.effects_of(JobEvent::Cancel);
@@ -55,10 +55,10 @@ fn people_see_that_a_job_is_being_canceled() {
 
 #[test]
 fn a_job_that_is_canceled_between_its_locks_and_its_first_effect_does_nothing() {
-    for wanted in ["Want", "Gather", "Check"] {
+    for effect_name in ["DeclareFacts", "Gather", "Check"] {
         let mut driver = Driver::of([create(0)]);
-        let effect = driver.run_until(|effect| format!("{effect:?}").starts_with(wanted));
-        assert_eq!(driver.cancel(), Applied::Done, "before {wanted}");
+        let effect = driver.run_until(|effect| format!("{effect:?}").starts_with(effect_name));
+        assert_eq!(driver.cancel(), Applied::Done, "before {effect_name}");
         driver.feed(match effect {
             JobEffect::Want { .. } => JobEvent::Wanted(Ok(Vec::new())),
             JobEffect::Gather(_) => JobEvent::Gathered(Default::default()),
@@ -66,13 +66,13 @@ fn a_job_that_is_canceled_between_its_locks_and_its_first_effect_does_nothing() 
         });
         driver.run();
         driver.check_ended();
-        assert_eq!(statuses(&driver), [JobStatus::Canceled], "before {wanted}");
+        assert_eq!(statuses(&driver), [JobStatus::Canceled], "before {effect_name}");
         assert!(driver.world.sent.is_empty());
     }
 }
 
 #[test]
-fn a_job_is_canceled_without_the_answers_of_nodes() {
+fn a_cancel_does_not_wait_for_facts() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Gather(_)));
     assert_eq!(driver.cancel(), Applied::Done);
@@ -82,7 +82,7 @@ fn a_job_is_canceled_without_the_answers_of_nodes() {
 }
 
 #[test]
-fn a_job_whose_first_entry_is_on_its_way_is_canceled_if_the_log_has_the_cancel_first() {
+fn a_cancel_committed_before_the_first_entry_wins() {
     let mut driver = Driver::of([create(0)]);
     let facts = driver.run_until_commit(|_| true);
     assert_eq!(driver.cancel(), Applied::Done);
@@ -109,7 +109,7 @@ fn an_opcode_that_has_begun_is_not_canceled() {
 
 // covers: Q35
 #[test]
-fn a_job_that_acts_is_told_and_begins_no_other_opcode() {
+fn a_running_job_finishes_its_opcode_and_skips_the_rest() {
     let ops = vec![OpScript::new([create(0)]), OpScript::new([create(1)])];
     let mut driver = Driver::new(ops);
     driver.run_until_call();
@@ -122,8 +122,8 @@ fn a_job_that_acts_is_told_and_begins_no_other_opcode() {
 
 /// Runs a job that marks an instance and then has these steps, up to its first call.
 fn that_stops_a_guest(steps: &[Step]) -> Driver {
-    let made = Step { undo: None, ..add(1) };
-    let mut driver = Driver::of([&[made, mark_unless_canceled(1)], steps].concat());
+    let add_instance = Step { undo: None, ..add(1) };
+    let mut driver = Driver::of([&[add_instance, mark_unless_canceled(1)], steps].concat());
     driver.run_until_call();
     driver
 }
@@ -137,7 +137,7 @@ fn ends_with(driver: &mut Driver, code: FaultCode) {
 
 // covers: Q35
 #[test]
-fn a_job_that_waits_for_a_guest_to_shut_down_gives_it_up_and_says_what_is_left() {
+fn a_cancel_aborts_a_guest_shutdown_and_reports_what_is_left() {
     for may_fail in [false, true] {
         let mut driver = that_stops_a_guest(&[stop(1).may_fail_if(may_fail), create(0)]);
         assert!(driver.record().awaits_guest());
@@ -145,14 +145,14 @@ fn a_job_that_waits_for_a_guest_to_shut_down_gives_it_up_and_says_what_is_left()
         driver.run_until(|effect| matches!(effect, JobEffect::GiveUpGuest { .. }));
         ends_with(&mut driver, FaultCode::Canceled);
         assert_eq!(statuses(&driver), [JobStatus::Canceled]);
-        assert!(driver.world.disks.is_empty(), "it went on");
+        assert!(driver.world.disks.is_empty(), "the job continued");
         let left = driver.record().left_by_cancel();
         assert_eq!(left.as_deref(), Some("stop instance 1: the guest still runs"));
     }
 }
 
 #[test]
-fn only_a_cancel_takes_back_what_stays_after_a_failure() {
+fn a_cancel_rolls_back_a_step_that_a_failure_keeps() {
     let cases =
         [(FaultCode::Canceled, AdminState::Down), (FaultCode::EnvironmentError, AdminState::Up)];
     for (code, expected) in cases {
@@ -164,7 +164,7 @@ fn only_a_cancel_takes_back_what_stays_after_a_failure() {
 }
 
 #[test]
-fn the_next_leader_gives_the_guest_up_too() {
+fn a_new_leader_also_aborts_the_guest_shutdown() {
     let mut driver = that_stops_a_guest(&[stop(1)]);
     driver.log.apply(driver.log.cancel_command(driver.job));
     driver.crash();
@@ -173,7 +173,7 @@ fn the_next_leader_gives_the_guest_up_too() {
 }
 
 #[test]
-fn the_log_refuses_the_beginning_of_an_opcode_whose_job_was_told_to_stop() {
+fn the_log_rejects_the_start_of_an_opcode_after_a_cancel() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
     let facts = driver
         .run_until_commit(|fact| matches!(fact, crate::state::JobFact::OpBegan { op_idx: 1, .. }));
@@ -192,7 +192,7 @@ fn the_log_refuses_the_beginning_of_an_opcode_whose_job_was_told_to_stop() {
 
 // covers: Q35
 #[test]
-fn a_cancel_that_crosses_the_beginning_stops_the_job_before_its_next_opcode() {
+fn a_cancel_racing_with_the_start_stops_the_job_before_its_next_opcode() {
     let ops = vec![OpScript::new([create(0)]), OpScript::new([create(1)]), OpScript::new([])];
     let mut driver = Driver::new(ops);
     driver.run_until_call();
@@ -203,7 +203,7 @@ fn a_cancel_that_crosses_the_beginning_stops_the_job_before_its_next_opcode() {
     let success = JobStatus::Success;
     let canceled = JobStatus::Canceled;
     assert_eq!(statuses(&driver), [success, canceled, canceled]);
-    assert!(driver.world.sent.is_empty(), "another opcode began, or the first was taken back");
+    assert!(driver.world.sent.is_empty(), "another opcode began, or the first was rolled back");
 }
 
 // covers: Q35
@@ -212,15 +212,8 @@ fn a_job_that_waits_for_the_locks_of_its_second_opcode_is_canceled_there() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
     driver.run_until(|effect| matches!(effect, JobEffect::Declare { op_idx: 1, stage: 0 }));
     driver.occupy();
-    driver.feed(JobEvent::Declared(Ok(super::super::LockStage {
-        changes: vec![(
-            gantry_model::jobs::locks::LockName::node(crate::state::tests::sample::node_id(2)),
-            gantry_model::jobs::locks::LockChange::Hold(
-                gantry_model::jobs::locks::LockMode::Exclusive,
-            ),
-        )],
-        last: true,
-    })));
+    let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
+    driver.feed(JobEvent::Declared(Ok(super::super::LockStage { changes, last: true })));
     driver.run();
     assert!(driver.table.is_waiting(driver.job));
     assert_eq!(driver.cancel(), Applied::Done);
@@ -252,48 +245,48 @@ fn a_job_that_has_ended_cannot_be_canceled() {
 
 // covers: Q31 L63
 #[test]
-fn a_job_that_becomes_less_urgent_lets_others_pass() {
+fn lowering_the_priority_lets_other_jobs_overtake() {
     let mut driver = Driver::of([create(0)]);
     driver.occupy();
     driver.run();
-    let rival = JobId(500);
+    let other = JobId(500);
     let changes = vec![(LockName::node(node_id(2)), LockChange::Hold(LockMode::Exclusive))];
     let attempt = JobAttempt(1);
-    let asked = LockEvent::Acquire { job: rival, attempt, priority: 0, changes };
-    assert!(matches!(driver.table.step(asked)[..], [LockEffect::Waiting { .. }]));
+    let request = LockEvent::Acquire { job: other, attempt, priority: 0, changes };
+    assert!(matches!(driver.table.step(request)[..], [LockEffect::Waiting { .. }]));
     driver.log.apply(driver.log.priority_command(driver.job, 10));
     driver.feed(JobEvent::Priority(10));
     driver.run();
     driver.vacate();
-    assert!(driver.table.is_waiting(driver.job), "it is first in the queue still");
-    assert!(!driver.table.is_waiting(rival));
+    assert!(driver.table.is_waiting(driver.job), "the job was not overtaken");
+    assert!(!driver.table.is_waiting(other));
 }
 
 // covers: Q31
 #[test]
-fn opcodes_that_have_begun_keep_their_urgency() {
+fn opcodes_that_have_begun_keep_their_priority() {
     let mut driver = Driver::new(vec![OpScript::new([create(0)]), OpScript::new([create(1)])]);
     driver.run_until_call();
     assert_eq!(driver.log.apply(driver.log.priority_command(driver.job, -10)), Applied::Done);
     driver.feed(JobEvent::Priority(-10));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
-    let urgencies: Vec<i8> = driver.record().ops.iter().map(|op| op.priority()).collect();
-    assert_eq!(urgencies, [0, -10]);
-    let asked = driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
-    assert!(matches!(asked, JobEffect::Acquire { priority: -10, .. }), "{asked:?}");
+    let priorities: Vec<i8> = driver.record().ops.iter().map(|op| op.priority()).collect();
+    assert_eq!(priorities, [0, -10]);
+    let acquire = driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
+    assert!(matches!(acquire, JobEffect::Acquire { priority: -10, .. }), "{acquire:?}");
 }
 
 #[test]
-fn an_urgency_outlives_the_leader() {
+fn a_priority_change_survives_a_takeover() {
     let mut driver = Driver::of([create(0)]);
     driver.log.apply(driver.log.priority_command(driver.job, -5));
     driver.crash();
-    let asked = driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
-    assert!(matches!(asked, JobEffect::Acquire { priority: -5, .. }), "{asked:?}");
+    let acquire = driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
+    assert!(matches!(acquire, JobEffect::Acquire { priority: -5, .. }), "{acquire:?}");
 }
 
 #[test]
-fn the_urgency_of_a_job_without_pending_opcodes_cannot_be_changed() {
+fn the_priority_of_a_job_without_pending_opcodes_cannot_be_changed() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     assert_refused(driver.log.apply(driver.log.priority_command(driver.job, -5)));

@@ -108,9 +108,9 @@ impl Driver {
     }
 
     /// Runs the job until the next effect matches, and returns that effect without executing it.
-    pub(super) fn run_until(&mut self, wanted: impl Fn(&JobEffect) -> bool) -> JobEffect {
+    pub(super) fn run_until(&mut self, is_match: impl Fn(&JobEffect) -> bool) -> JobEffect {
         loop {
-            if self.queue.front().is_some_and(&wanted) {
+            if self.queue.front().is_some_and(&is_match) {
                 return self.queue.pop_front().expect("it was there");
             }
             assert!(self.carry_out_next(), "it never happens: {:?}", self.machine);
@@ -124,12 +124,15 @@ impl Driver {
         }
     }
 
-    pub(super) fn run_until_commit(&mut self, of: impl Fn(&JobFact) -> bool) -> Vec<JobFact> {
-        let wanted = |effect: &JobEffect| match effect {
-            JobEffect::Commit(facts) => facts.iter().any(&of),
+    pub(super) fn run_until_commit(
+        &mut self,
+        is_wanted_fact: impl Fn(&JobFact) -> bool,
+    ) -> Vec<JobFact> {
+        let is_match = |effect: &JobEffect| match effect {
+            JobEffect::Commit(facts) => facts.iter().any(&is_wanted_fact),
             _ => false,
         };
-        match self.run_until(wanted) {
+        match self.run_until(is_match) {
             JobEffect::Commit(facts) => facts,
             other => panic!("not a commit: {other:?}"),
         }
@@ -216,7 +219,11 @@ impl Driver {
                 })
                 .collect(),
             said: self.said(),
-            instances: instances.map(|i| (i.uuid, i.admin_state, i.run_epoch, i.serial)).collect(),
+            instances: instances
+                .map(|instance| {
+                    (instance.uuid, instance.admin_state, instance.run_epoch, instance.serial)
+                })
+                .collect(),
             disks: self.world.disks.clone(),
         }
     }
@@ -227,8 +234,8 @@ impl Driver {
         assert!(self.log.state.unfinished.is_empty());
         assert!(self.log.state.locks.is_empty(), "locks in the log");
         assert!(self.table.is_empty(), "locks in the table: {:?}", self.table.rows());
-        let once: BTreeSet<_> = self.world.executed.iter().collect();
-        assert_eq!(once.len(), self.world.executed.len(), "a step had its effect twice");
+        let distinct: BTreeSet<_> = self.world.executed.iter().collect();
+        assert_eq!(distinct.len(), self.world.executed.len(), "a step had its effect twice");
         let serials: BTreeSet<u64> =
             self.record().ops.iter().flat_map(|op| &op.log).map(|line| line.serial).collect();
         assert_eq!(serials.len(), self.said().len(), "a serial is there twice");
@@ -263,7 +270,7 @@ impl Driver {
         let Some(effect) = self.queue.pop_front() else { return false };
         let crash = self.crashes.get(&self.n_effects).copied();
         self.n_effects += 1;
-        assert!(self.n_effects < EFFECTS_MAX, "the job goes round for ever: {effect:?}");
+        assert!(self.n_effects < EFFECTS_MAX, "the job is in an endless loop: {effect:?}");
         if crash == Some(Crash::Before) {
             self.crash();
             return true;
@@ -289,8 +296,8 @@ impl Driver {
             JobEffect::Want { .. } => Some(JobEvent::Wanted(Ok(Vec::new()))),
             JobEffect::Gather(_) => Some(JobEvent::Gathered(Facts::default())),
             JobEffect::Check { op_idx, .. } => {
-                let refusal = self.script[op_idx as usize].refusal.clone();
-                Some(JobEvent::Checked(refusal.map_or_else(|| Ok(plan()), Err)))
+                let check_error = self.script[op_idx as usize].refusal.clone();
+                Some(JobEvent::Checked(check_error.map_or_else(|| Ok(plan()), Err)))
             }
             JobEffect::Decide { op_idx } => Some(JobEvent::Next(Ok(self.next(op_idx)))),
             JobEffect::Replay { op_idx } => Some(JobEvent::Replayed(self.replay(op_idx))),
@@ -343,7 +350,7 @@ impl Driver {
 
     fn commit(&mut self, facts: Vec<JobFact>) -> Result<(), Fault> {
         let Command::Job(mut entry) = self.log.job_command(self.job, facts) else {
-            unreachable!("an entry of a job is one");
+            unreachable!("job_command returns Command::Job");
         };
         entry.reign = self.reign;
         entry.attempt = self.attempt;
@@ -403,7 +410,7 @@ impl Driver {
         let record = op.steps.get(step.seq as usize).expect("a call whose step is not in the log");
         assert_eq!(op.unwinding.is_some(), step.direction == Direction::Undo, "{step}");
         if step.direction == Direction::Undo {
-            assert!(record.undone.is_none(), "{step}: taken back already");
+            assert!(record.undone.is_none(), "{step}: already rolled back");
         }
         let logged = self.log.state.locks.get(&self.job).expect("locks of a job that acts");
         let held = self.table.held(self.job).map(|(name, mode)| (name.clone(), mode));

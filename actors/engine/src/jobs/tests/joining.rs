@@ -15,14 +15,14 @@ use crate::state::tests::sample::node_id;
 /// The steps that began in each entry of the job, in order.
 fn begun(driver: &Driver) -> Vec<Vec<u32>> {
     let entries = driver.entries();
-    let begun = entries.iter().map(|facts| {
+    let per_entry = entries.iter().map(|facts| {
         let seqs = facts.iter().filter_map(|fact| match fact {
             JobFact::StepBegan { seq, .. } => Some(*seq),
             _ => None,
         });
         seqs.collect::<Vec<_>>()
     });
-    begun.filter(|seqs| !seqs.is_empty()).collect()
+    per_entry.filter(|seqs| !seqs.is_empty()).collect()
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_call_waits_for_the_entry_of_the_changes_before_it() {
 }
 
 #[test]
-fn more_changes_than_one_entry_may_have_are_several() {
+fn too_many_changes_are_split_into_several_entries() {
     let marks = (1..=JOINED_MAX as u64 + 1).map(|serial| mark(1, serial));
     let mut driver = Driver::of([add(1)].into_iter().chain(marks));
     driver.run();
@@ -55,7 +55,7 @@ fn more_changes_than_one_entry_may_have_are_several() {
 }
 
 #[test]
-fn of_changes_refused_together_those_before_the_guilty_one_are_done_and_taken_back() {
+fn in_a_rejected_batch_the_changes_before_the_bad_one_are_applied_and_rolled_back() {
     let mut driver = Driver::of([add(1), add(2), mark(1, 99), create(0)]);
     driver.run();
     driver.check_ended();
@@ -70,7 +70,7 @@ fn of_changes_refused_together_those_before_the_guilty_one_are_done_and_taken_ba
 }
 
 #[test]
-fn an_end_refused_with_its_changes_is_tried_apart() {
+fn an_opcode_end_rejected_in_a_batch_is_retried_separately() {
     let mut driver = Driver::of([create(0), add(1)]);
     driver.run_until_commit(|fact| matches!(fact, JobFact::OpEnded { .. }));
     driver.feed(JobEvent::Committed(Err(Fault::new(FaultCode::WrongInput, "too large"))));
@@ -82,7 +82,7 @@ fn an_end_refused_with_its_changes_is_tried_apart() {
 }
 
 #[test]
-fn a_unit_that_gives_up_after_a_change_takes_it_back() {
+fn a_logical_unit_that_fails_after_a_change_rolls_it_back() {
     let mut driver = Driver::of([add(1), create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Decide { .. }));
     let add = Box::new(add(1));
@@ -97,7 +97,7 @@ fn a_unit_that_gives_up_after_a_change_takes_it_back() {
 }
 
 #[test]
-fn a_failure_refused_with_its_changes_ends_all_the_same() {
+fn a_failure_rejected_in_a_batch_still_ends_the_job() {
     // The log rejects the change, and with it the start of the rollback.
     let mut driver = Driver::of([create(0), add(1), mark(1, 99)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Decide { .. }));
@@ -116,18 +116,18 @@ fn a_failure_refused_with_its_changes_ends_all_the_same() {
 }
 
 #[test]
-fn locks_are_given_up_step_by_step_within_an_entry() {
+fn locks_are_released_step_by_step_within_an_entry() {
     let shared = vec![(LockName::bgl(), LockMode::Shared), lock(LockMode::Shared)];
-    let less = vec![(LockName::bgl(), LockMode::Shared)];
+    let bgl_only = vec![(LockName::bgl(), LockMode::Shared)];
     let keeping = |step, keeps| Step { keeps: Some(keeps), ..step };
-    let again = keeping(mark(1, 2), shared.clone());
-    let steps = [keeping(add(1), shared), keeping(mark(1, 1), less.clone()), create(0)];
+    let regains_lock = keeping(mark(1, 2), shared.clone());
+    let steps = [keeping(add(1), shared), keeping(mark(1, 1), bgl_only.clone()), create(0)];
     let mut driver = Driver::of(steps.clone());
     driver.run_until_call();
-    assert_eq!(driver.log.state.locks.get(&driver.job).map(|held| held.to_vec()), Some(less));
+    assert_eq!(driver.log.state.locks.get(&driver.job).map(|held| held.to_vec()), Some(bgl_only));
     // A step cannot keep a lock that an earlier step of the same entry has released.
     let [first, second, _] = steps;
-    let mut driver = Driver::of([first, second, again]);
+    let mut driver = Driver::of([first, second, regains_lock]);
     driver.run();
     driver.check_ended();
     let fault = driver.record().ops[0].fault.clone().expect("it failed");

@@ -59,12 +59,12 @@ const ALWAYS: [&str; 3] = [NO_TWO_OWNERS, IN_TURN, ALL_END];
 /// The locks of each job, stage by stage. Two jobs upgrade the same lock.
 fn stage_of(job: usize, stage: u32) -> LockStage {
     let shared = LockChange::Hold(LockMode::Shared);
-    let alone = LockChange::Hold(LockMode::Exclusive);
+    let exclusive = LockChange::Hold(LockMode::Exclusive);
     let changes = match (job, stage) {
         (0 | 1, 0) => vec![(lock(1), shared)],
-        (0, _) => vec![(lock(1), alone), (lock(2), alone)],
-        (1, _) => vec![(lock(1), alone), (lock(3), alone)],
-        _ => vec![(lock(2), alone), (lock(3), alone)],
+        (0, _) => vec![(lock(1), exclusive), (lock(2), exclusive)],
+        (1, _) => vec![(lock(1), exclusive), (lock(3), exclusive)],
+        _ => vec![(lock(2), exclusive), (lock(3), exclusive)],
     };
     LockStage { changes, last: job == 2 || stage > 0 }
 }
@@ -201,7 +201,9 @@ impl World {
             effects: BTreeMap::new(),
             wrong: None,
         };
-        (0..N_JOBS).for_each(|job| world.place(job));
+        for job in 0..N_JOBS {
+            world.place(job);
+        }
         world
     }
 
@@ -209,8 +211,8 @@ impl World {
         self.log.apply(self.log.revision.next(), &Entry { at: NOW, command })
     }
 
-    fn note(&mut self, wrong: String) {
-        self.wrong.get_or_insert(wrong);
+    fn note(&mut self, violation: String) {
+        self.wrong.get_or_insert(violation);
     }
 
     /// Creates a job's actor from the log.
@@ -234,7 +236,7 @@ impl World {
         while let Some(event) = events.pop_front() {
             let Some(machine) = &mut self.actors[job].machine else { return };
             let effects = machine.step(event, NOW);
-            let done = machine.steps().len();
+            let n_steps = machine.steps().len();
             for effect in effects {
                 if self.without == Some(Guard::ReleasesFirstInTheLog) {
                     self.actors[job].to_send.extend(release_of(&effect));
@@ -247,7 +249,7 @@ impl World {
                     JobEffect::Gather(_) => events.push_back(JobEvent::Gathered(Facts::default())),
                     JobEffect::Check { .. } => events.push_back(JobEvent::Checked(Ok(plan()))),
                     JobEffect::Decide { .. } => {
-                        let next = match steps_of(job).into_iter().nth(done) {
+                        let next = match steps_of(job).into_iter().nth(n_steps) {
                             Some(step) => Next::Step(Box::new(step)),
                             None => Next::Finish(serde_json::Value::Null),
                         };
@@ -287,13 +289,13 @@ impl World {
         let attempt = self.attempt(job);
         match effect {
             JobEffect::Acquire { changes, priority } => {
-                let ask = LockEvent::Acquire { job: id(job), attempt, priority, changes };
-                let effects = self.table.step(ask);
+                let request = LockEvent::Acquire { job: id(job), attempt, priority, changes };
+                let effects = self.table.step(request);
                 self.hear_of_locks(effects, None);
             }
             JobEffect::GiveUp(changes) => {
-                let ask = LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
-                let effects = self.table.step(ask);
+                let request = LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
+                let effects = self.table.step(request);
                 self.hear_of_locks(effects, Some(job));
             }
             JobEffect::Release => {
@@ -301,7 +303,7 @@ impl World {
                 self.hear_of_locks(effects, Some(job));
             }
             JobEffect::Commit(facts) => {
-                let committed = self.commit(job, (self.log.reign, attempt), facts);
+                let committed = self.commit(job, self.log.reign, attempt, facts);
                 self.feed(job, JobEvent::Committed(committed));
             }
             JobEffect::Call { step, .. } => {
@@ -328,7 +330,8 @@ impl World {
     fn commit(
         &mut self,
         job: usize,
-        (reign, attempt): (ReignId, JobAttempt),
+        reign: ReignId,
+        attempt: JobAttempt,
         facts: Vec<JobFact>,
     ) -> Result<(), Fault> {
         let entry = JobEntry { reign, job: id(job), attempt, facts };
@@ -356,19 +359,19 @@ impl World {
         let record = self.log.jobs.get(&step.job).expect("submitted");
         let op = &record.ops[0];
         let begun = op.steps.get(step.seq as usize).is_some();
-        let backward = op.unwinding.is_some();
-        let right_way = backward == (step.direction == Direction::Undo);
-        let final_already = record.status().is_final();
+        let is_rolling_back = op.unwinding.is_some();
+        let is_right_direction = is_rolling_back == (step.direction == Direction::Undo);
+        let has_ended = record.status().is_final();
         let held = self.log.locks.get(&step.job).map(|held| held.to_vec()).unwrap_or_default();
         let missing = needed(step, job).into_iter().find(|(name, mode)| {
             !held.iter().any(|(held, held_mode)| held == name && held_mode >= mode)
         });
-        if final_already || !begun || !right_way || missing.is_some() {
+        if has_ended || !begun || !is_right_direction || missing.is_some() {
             self.note(format!("step {step} acts out of turn, or without {missing:?}"));
         }
         let reversed = StepId { direction: Direction::Undo, ..step };
         if step.direction == Direction::Act && self.effects.contains_key(&reversed) {
-            self.note(format!("step {step} acts after it was taken back"));
+            self.note(format!("step {step} acts after it was rolled back"));
         }
     }
 
@@ -386,7 +389,9 @@ impl World {
                 self.note(format!("the locks of job {job} cannot be restored: {effects:?}"));
             }
         }
-        (0..N_JOBS).for_each(|job| self.place(job));
+        for job in 0..N_JOBS {
+            self.place(job);
+        }
     }
 
     fn has_ended(&self, job: usize) -> bool {
@@ -398,18 +403,18 @@ impl World {
             .log
             .locks
             .iter()
-            .flat_map(|(job, held)| held.iter().map(move |l| (l, job)))
+            .flat_map(|(job, held)| held.iter().map(move |held_lock| (held_lock, job)))
             .collect();
         let conflict = in_log.iter().any(|((name, mode), job)| {
             in_log.iter().any(|((other, other_mode), other_job)| {
-                let alone = [mode, other_mode].contains(&&LockMode::Exclusive);
-                name == other && job != other_job && alone
+                let is_exclusive = [mode, other_mode].contains(&&LockMode::Exclusive);
+                name == other && job != other_job && is_exclusive
             })
         });
-        let crowded = |row: gantry_model::jobs::locks::LockRow| {
+        let has_conflict = |row: gantry_model::jobs::locks::LockRow| {
             row.mode == Some(LockMode::Exclusive) && row.owners.len() > 1
         };
-        conflict || self.table.rows().into_iter().any(crowded)
+        conflict || self.table.rows().into_iter().any(has_conflict)
     }
 }
 
@@ -482,8 +487,8 @@ impl Model for Walk {
                 world.actors[job].touched = false;
                 world.feed(job, JobEvent::Cancel);
             }
-            Action::Late(at) => {
-                let late = world.late.remove(at);
+            Action::Late(position) => {
+                let late = world.late.remove(position);
                 world.arrive(late);
             }
             Action::TakeOver(sender) => world.take_over(sender),
@@ -528,8 +533,8 @@ impl Model for Walk {
     }
 }
 
-fn walk(walk: Walk) {
-    let checker = walk.checker().threads(2).spawn_bfs().join();
+fn walk(model: Walk) {
+    let checker = model.checker().threads(2).spawn_bfs().join();
     checker.assert_properties();
     let n_states = checker.unique_state_count();
     println!("{n_states} states, {} deep", checker.max_depth());

@@ -48,7 +48,7 @@ fn rival_waits(driver: &Driver) -> bool {
 
 // covers: L41 L76
 #[test]
-fn another_job_gets_a_lock_when_the_log_has_that_it_is_given_up() {
+fn another_job_gets_a_lock_once_its_release_is_committed() {
     let mut driver = Driver::of(early());
     driver.run_until_call();
     assert!(!rival_gets(&mut driver, LockMode::Exclusive));
@@ -56,19 +56,19 @@ fn another_job_gets_a_lock_when_the_log_has_that_it_is_given_up() {
     let began = |fact: &JobFact| matches!(fact, JobFact::StepBegan { seq: 1, .. });
     let facts = driver.run_until_commit(began);
     assert!(facts.contains(&JobFact::Locks(big())), "with the beginning of the step: {facts:?}");
-    assert!(rival_waits(&driver), "given up before the log knows");
+    assert!(rival_waits(&driver), "released before the commit");
     let applied = driver.log.apply(driver.log.job_command(driver.job, facts));
     assert_eq!(applied, crate::state::Applied::Done);
     assert!(rival_waits(&driver));
     driver.feed(JobEvent::Committed(Ok(())));
     driver.run_until_call();
-    assert!(!rival_waits(&driver), "not given up before the step acts");
+    assert!(!rival_waits(&driver), "not released before the step runs");
     assert_eq!(driver.record().status(), JobStatus::Running);
 }
 
 // covers: L15 L76
 #[test]
-fn a_lock_may_be_shared_from_a_step_on() {
+fn a_step_can_downgrade_a_lock_to_shared() {
     let shared = vec![(LockName::bgl(), LockMode::Shared), (node(), LockMode::Shared)];
     let mut driver = Driver::of([create(0), keeping(create(1), shared.clone()), write(1)]);
     driver.run_until_call();
@@ -85,28 +85,28 @@ fn a_lock_may_be_shared_from_a_step_on() {
 }
 
 #[test]
-fn with_a_crash_at_any_point_the_same_locks_are_held_and_the_same_is_done() {
-    let count = {
+fn a_crash_at_any_point_changes_neither_the_locks_nor_the_result() {
+    let n_effects = {
         let mut driver = Driver::of(early());
         driver.run();
         driver.check_ended();
         driver.n_effects
     };
-    for at in 0..count {
+    for index in 0..n_effects {
         for crash in [Crash::Before, Crash::After] {
             let mut driver = Driver::of(early());
-            driver.crashes.insert(at, crash);
+            driver.crashes.insert(index, crash);
             // The driver compares the table with the log at every call.
             driver.run();
             driver.check_ended();
-            assert_eq!(driver.record().status(), JobStatus::Success, "{crash:?} {at}");
-            assert_eq!(driver.world.disks, [0, 1].into(), "{crash:?} {at}");
+            assert_eq!(driver.record().status(), JobStatus::Success, "{crash:?} {index}");
+            assert_eq!(driver.world.disks, [0, 1].into(), "{crash:?} {index}");
         }
     }
 }
 
 #[test]
-fn what_was_done_under_a_lock_is_taken_back_without_it() {
+fn a_step_is_rolled_back_without_a_lock_that_was_released() {
     let mut driver = Driver::of(early());
     driver.world.fails("1.0.2");
     driver.run_until_call();
@@ -138,21 +138,21 @@ fn a_step_cannot_keep_what_is_not_held() {
 }
 
 #[test]
-fn a_step_that_the_log_refuses_gives_up_nothing() {
+fn a_rejected_step_releases_no_locks() {
     // Instance 1 has serial 1 after it was added.
     let mut driver = Driver::of([create(0), add(1), keeping(mark(1, 9), big())]);
     driver.run_until(|effect| {
         matches!(effect, super::super::JobEffect::Call { step, .. }
         if step.direction == Direction::Undo)
     });
-    assert!(!rival_gets(&mut driver, LockMode::Exclusive), "the log has it held");
+    assert!(!rival_gets(&mut driver, LockMode::Exclusive), "the lock is still held");
     let held = driver.log.state.locks.get(&driver.job).map(|held| held.len());
     assert_eq!(held, Some(2));
 }
 
 // covers: I1
 #[test]
-fn what_is_settled_is_not_taken_back() {
+fn a_settled_step_is_not_rolled_back() {
     let steps = || {
         let settled = Step { settles: true, ..add(1) };
         vec![create(0), settled, create(1), write(1)]
@@ -183,7 +183,7 @@ fn a_call_settles_only_when_it_is_done() {
 }
 
 #[test]
-fn a_call_that_may_have_settled_is_not_taken_back() {
+fn a_call_that_may_have_settled_is_not_rolled_back() {
     let settled = Step { settles: true, ..create(1) };
     let mut driver = Driver::new(vec![OpScript::new([create(0), settled])]);
     driver.run_until_call();

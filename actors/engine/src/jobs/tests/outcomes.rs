@@ -11,14 +11,14 @@ use super::script::{create, give_log, wait, write};
 use super::world::Way;
 
 #[test]
-fn a_call_whose_fate_is_unknown_is_asked_again_under_its_id() {
-    for way in [Way::LostBefore, Way::LostAfter] {
+fn a_call_with_an_unknown_outcome_is_resent_with_the_same_id() {
+    for fault in [Way::LostBefore, Way::LostAfter] {
         let mut driver = Driver::of([create(0)]);
-        driver.world.goes("1.0.0", &[way; 3]);
+        driver.world.goes("1.0.0", &[fault; 3]);
         driver.run();
         driver.check_ended();
         let sent: Vec<String> = driver.world.sent.iter().map(ToString::to_string).collect();
-        assert_eq!(sent, ["1.0.0"; 4], "{way:?}");
+        assert_eq!(sent, ["1.0.0"; 4], "{fault:?}");
         assert_eq!(driver.world.executed.len(), 1);
         assert_eq!(driver.pauses_ms, [100, 200, 400]);
         assert_eq!(driver.record().status(), JobStatus::Success);
@@ -26,7 +26,7 @@ fn a_call_whose_fate_is_unknown_is_asked_again_under_its_id() {
 }
 
 #[test]
-fn pauses_grow_up_to_a_limit() {
+fn retry_delays_grow_up_to_a_limit() {
     let mut driver = Driver::of([write(0)]);
     driver.world.goes("1.0.0", &[Way::LostBefore; 9]);
     driver.run();
@@ -35,7 +35,7 @@ fn pauses_grow_up_to_a_limit() {
 }
 
 #[test]
-fn a_call_that_may_have_arrived_once_is_not_given_up_when_it_cannot_be_sent() {
+fn a_call_that_may_have_arrived_is_retried_when_it_cannot_be_sent() {
     let mut driver = Driver::of([create(0)]);
     driver.world.goes("1.0.0", &[Way::LostAfter, Way::NotSent, Way::NotSent]);
     driver.run();
@@ -45,7 +45,7 @@ fn a_call_that_may_have_arrived_once_is_not_given_up_when_it_cannot_be_sent() {
 }
 
 #[test]
-fn a_call_that_fails_after_its_answer_was_lost_is_taken_back() {
+fn a_call_that_fails_after_its_answer_was_lost_is_rolled_back() {
     let mut driver = Driver::of([create(0)]);
     driver.world.fails("1.0.0");
     driver.world.goes("1.0.0", &[Way::LostAfter]);
@@ -55,7 +55,7 @@ fn a_call_that_fails_after_its_answer_was_lost_is_taken_back() {
 }
 
 #[test]
-fn people_are_told_why_a_job_waits() {
+fn a_retrying_job_reports_its_wait_reason() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     let fault = Fault::new(FaultCode::OutcomeUnknown, "connection lost");
@@ -87,7 +87,7 @@ fn an_answer_does_not_end_a_wait() {
 }
 
 #[test]
-fn a_job_that_waits_for_a_holder_says_so_and_goes_on_with_a_warning() {
+fn a_failed_wait_for_a_raft_member_is_reported_and_the_job_continues() {
     let mut driver = Driver::of([give_log(), create(0)]);
     let waits = JobEffect::Waits(Some(WaitReason::Step { name: "give the log to node 2".into() }));
     driver.run_until(|effect| *effect == waits);
@@ -105,7 +105,7 @@ fn a_job_that_waits_for_a_holder_says_so_and_goes_on_with_a_warning() {
 }
 
 #[test]
-fn answers_that_nobody_waits_for_change_nothing() {
+fn unexpected_answers_are_ignored() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     let before = driver.machine.clone();
@@ -124,7 +124,7 @@ fn answers_that_nobody_waits_for_change_nothing() {
 }
 
 #[test]
-fn a_step_that_may_fail_does_not_wait_for_ever_for_a_node_that_is_gone() {
+fn a_step_that_may_fail_stops_retrying_a_dead_node() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::of([may_fail, create(1)]);

@@ -56,14 +56,14 @@ fn any_step_name() -> impl Strategy<Value = (usize, usize, bool)> {
 }
 
 fn any_plot() -> impl Strategy<Value = Plot> {
-    let way = prop_oneof![Just(Way::NotSent), Just(Way::LostBefore), Just(Way::LostAfter)];
+    let fault = prop_oneof![Just(Way::NotSent), Just(Way::LostBefore), Just(Way::LostAfter)];
     let crash = prop_oneof![Just(Crash::Before), Just(Crash::After)];
     let step = (any_kind(), prop::bool::weighted(0.1));
     let op = (prop::bool::weighted(0.05), vec(step, 0..=STEPS_MAX));
     (
         vec(op, 1..=OPS_MAX),
         proptest::collection::btree_set(any_step_name(), 0..3),
-        btree_map(any_step_name(), vec(way, 1..4), 0..3),
+        btree_map(any_step_name(), vec(fault, 1..4), 0..3),
         btree_map(0..120_usize, crash, 0..6),
         proptest::collection::btree_set(0..60_usize, 0..2),
         prop::bool::weighted(0.1),
@@ -97,8 +97,8 @@ fn step_of(op_idx: usize, seq: usize, kind: Kind, may_fail: bool) -> Step {
     Step { may_fail, keeps, ..step }
 }
 
-fn script(plot: &Plot) -> Vec<OpScript> {
-    let ops = plot.ops.iter().enumerate().map(|(op_idx, (refused, kinds))| {
+fn script(scenario: &Plot) -> Vec<OpScript> {
+    let ops = scenario.ops.iter().enumerate().map(|(op_idx, (refused, kinds))| {
         if *refused {
             return OpScript::refused("no");
         }
@@ -113,18 +113,18 @@ fn name(step: (usize, usize, bool)) -> String {
     format!("1.{op_idx}.{seq}{}", if undo { "u" } else { "" })
 }
 
-fn play(plot: &Plot) -> Driver {
-    let mut driver = Driver::new(script(plot));
-    for step in &plot.fails {
+fn play(scenario: &Plot) -> Driver {
+    let mut driver = Driver::new(script(scenario));
+    for step in &scenario.fails {
         driver.world.fails(&name(*step));
     }
-    for (step, ways) in &plot.goes {
-        driver.world.goes(&name(*step), ways);
+    for (step, faults) in &scenario.goes {
+        driver.world.goes(&name(*step), faults);
     }
-    driver.crashes = plot.crashes.clone();
-    driver.cancels = plot.cancels.clone();
-    driver.diverges = plot.diverges;
-    driver.world.deaf = plot.deaf;
+    driver.crashes = scenario.crashes.clone();
+    driver.cancels = scenario.cancels.clone();
+    driver.diverges = scenario.diverges;
+    driver.world.deaf = scenario.deaf;
     driver.run();
     driver
 }
@@ -133,36 +133,42 @@ fn play(plot: &Plot) -> Driver {
 /// reverse order, every executed call that has an undo.
 fn check_balance(driver: &Driver, script: &[OpScript]) {
     for (op_idx, (op, script)) in driver.record().ops.iter().zip(script).enumerate() {
-        let of = |direction| {
+        let executed_seqs = |direction| {
             let executed =
                 driver.world.executed.iter().filter(move |step| {
                     step.op_idx as usize == op_idx && step.direction == direction
                 });
             executed.map(|step| step.seq).collect::<Vec<u32>>()
         };
-        let mut owed: Vec<u32> = of(Direction::Act);
-        owed.retain(|seq| matches!(script.steps[*seq as usize].undo, Some(Act::Call { .. })));
-        owed.reverse();
-        let expected = if op.status == JobStatus::Success { Vec::new() } else { owed };
-        assert_eq!(of(Direction::Undo), expected, "opcode {op_idx} ended as {}", op.status);
+        let mut to_undo: Vec<u32> = executed_seqs(Direction::Act);
+        to_undo.retain(|seq| matches!(script.steps[*seq as usize].undo, Some(Act::Call { .. })));
+        to_undo.reverse();
+        let expected = if op.status == JobStatus::Success { Vec::new() } else { to_undo };
+        assert_eq!(
+            executed_seqs(Direction::Undo),
+            expected,
+            "opcode {op_idx} ended as {}",
+            op.status
+        );
     }
 }
 
 /// Checks that exactly the instances and disks of the successful opcodes exist.
-fn check_world(driver: &Driver, plot: &Plot) {
+fn check_world(driver: &Driver, scenario: &Plot) {
     let mut disks = BTreeSet::new();
     let mut n_instances = 0..=0;
-    for (op_idx, (op, (_, kinds))) in driver.record().ops.iter().zip(&plot.ops).enumerate() {
-        let of = |wanted: fn(&Kind) -> bool| kinds.iter().filter(|(kind, _)| wanted(kind)).count();
-        let for_good = of(|kind| matches!(kind, Kind::AddForGood));
+    for (op_idx, (op, (_, kinds))) in driver.record().ops.iter().zip(&scenario.ops).enumerate() {
+        let count =
+            |is_match: fn(&Kind) -> bool| kinds.iter().filter(|(kind, _)| is_match(kind)).count();
+        let n_permanent = count(|kind| matches!(kind, Kind::AddForGood));
         if op.status == JobStatus::Success {
-            let n_added = for_good + of(|kind| matches!(kind, Kind::Add));
+            let n_added = n_permanent + count(|kind| matches!(kind, Kind::Add));
             n_instances = n_instances.start() + n_added..=n_instances.end() + n_added;
-            let made =
+            let created =
                 kinds.iter().enumerate().filter(|(_, (kind, _))| matches!(kind, Kind::Create));
-            disks.extend(made.map(|(seq, _)| u32::try_from(op_idx * 10 + seq).expect("small")));
+            disks.extend(created.map(|(seq, _)| u32::try_from(op_idx * 10 + seq).expect("small")));
         } else {
-            n_instances = *n_instances.start()..=n_instances.end() + for_good;
+            n_instances = *n_instances.start()..=n_instances.end() + n_permanent;
         }
     }
     // A disk may be missing only if its step may fail and the call was never sent.
@@ -170,13 +176,13 @@ fn check_world(driver: &Driver, plot: &Plot) {
     for index in &missing {
         let op_idx = (index / 10) as usize;
         let seq = (index % 10) as usize;
-        let ways = plot.goes.get(&(op_idx, seq, false)).map(Vec::as_slice);
-        let never_left = ways.is_some_and(|ways| ways[0] == Way::NotSent);
-        assert!(plot.ops[op_idx].1[seq].1 && never_left, "disk {index} is lost");
+        let faults = scenario.goes.get(&(op_idx, seq, false)).map(Vec::as_slice);
+        let never_sent = faults.is_some_and(|faults| faults[0] == Way::NotSent);
+        assert!(scenario.ops[op_idx].1[seq].1 && never_sent, "disk {index} is lost");
     }
     assert!(driver.world.disks.is_subset(&disks), "left behind: {:?}", driver.world.disks);
-    let n = driver.log.state.instances.len();
-    assert!(n_instances.contains(&n), "{n} instances, not {n_instances:?}");
+    let n_actual = driver.log.state.instances.len();
+    assert!(n_instances.contains(&n_actual), "{n_actual} instances, not {n_instances:?}");
 }
 
 /// Disables regression files; turn a failing case into a test of its own instead.
@@ -188,21 +194,21 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn every_job_ends_once_leaves_no_lock_and_is_done_or_taken_back(plot in any_plot()) {
-        let driver = play(&plot);
+    fn every_job_ends_once_without_locks_and_is_done_or_rolled_back(scenario in any_plot()) {
+        let driver = play(&scenario);
         driver.check_ended();
         prop_assert_eq!(driver.n_abandoned, 0);
         prop_assert!(driver.n_ended <= 1);
-        check_balance(&driver, &script(&plot));
-        check_world(&driver, &plot);
+        check_balance(&driver, &script(&scenario));
+        check_world(&driver, &scenario);
     }
 
     #[test]
-    fn without_faults_a_crash_is_not_to_be_seen(
+    fn crashes_alone_do_not_change_the_outcome(
         ops in vec((Just(false), vec((any_kind(), Just(false)), 0..=STEPS_MAX)), 1..=OPS_MAX),
         crashes in btree_map(0..150_usize, Just(Crash::After), 1..8),
     ) {
-        let mut plot = Plot {
+        let mut scenario = Plot {
             ops,
             fails: BTreeSet::new(),
             goes: BTreeMap::new(),
@@ -211,8 +217,8 @@ proptest! {
             diverges: false,
             deaf: 0,
         };
-        let expected = play(&plot).outcome();
-        plot.crashes = crashes;
-        prop_assert_eq!(play(&plot).outcome(), expected);
+        let expected = play(&scenario).outcome();
+        scenario.crashes = crashes;
+        prop_assert_eq!(play(&scenario).outcome(), expected);
     }
 }

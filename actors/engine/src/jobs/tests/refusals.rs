@@ -17,7 +17,7 @@ fn stale() -> Fault {
 }
 
 #[test]
-fn a_check_that_refuses_ends_the_job_without_a_trace() {
+fn a_failed_check_ends_the_job_without_side_effects() {
     let mut driver = Driver::new(vec![OpScript::refused("no room")]);
     driver.run();
     driver.check_ended();
@@ -26,7 +26,7 @@ fn a_check_that_refuses_ends_the_job_without_a_trace() {
 }
 
 #[test]
-fn a_unit_that_cannot_go_on_unwinds() {
+fn a_logical_unit_that_cannot_choose_a_step_fails_the_job() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Decide { .. }));
     let fault = Fault::new(FaultCode::InternalError, "the plan cannot be read");
@@ -37,7 +37,7 @@ fn a_unit_that_cannot_go_on_unwinds() {
 }
 
 #[test]
-fn locks_that_are_refused_end_the_job() {
+fn a_rejected_lock_request_ends_the_job() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Acquire { .. }));
     let fault = Fault::new(FaultCode::WrongState, "upgrade contended").retry_later();
@@ -48,7 +48,7 @@ fn locks_that_are_refused_end_the_job() {
 }
 
 #[test]
-fn a_change_that_the_log_refuses_unwinds_what_was_before_it() {
+fn a_rejected_change_rolls_back_the_earlier_steps() {
     let mut driver = Driver::of([create(0), add(1), create(1), mark(1, 99), create(2)]);
     driver.run();
     driver.check_ended();
@@ -62,7 +62,7 @@ fn a_change_that_the_log_refuses_unwinds_what_was_before_it() {
 }
 
 #[test]
-fn a_first_change_that_the_log_refuses_ends_the_job() {
+fn a_rejected_first_change_ends_the_job() {
     let mut driver = Driver::of([mark(1, 1)]);
     driver.run();
     driver.check_ended();
@@ -71,7 +71,7 @@ fn a_first_change_that_the_log_refuses_ends_the_job() {
 }
 
 #[test]
-fn a_call_whose_beginning_the_log_refuses_is_not_sent() {
+fn a_call_is_not_sent_if_its_intent_is_rejected() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.run_until_call();
     driver.run_until_begun_refused("too large");
@@ -95,7 +95,7 @@ impl Driver {
 }
 
 #[test]
-fn a_unit_that_goes_on_for_ever_is_stopped_and_unwound() {
+fn an_opcode_with_too_many_steps_is_rolled_back() {
     let steps = [create(0)].into_iter().chain((0..STEPS_MAX).map(|_| wait()));
     let mut driver = Driver::of(steps);
     driver.run();
@@ -106,29 +106,30 @@ fn a_unit_that_goes_on_for_ever_is_stopped_and_unwound() {
 }
 
 #[test]
-fn an_answer_that_the_log_refuses_fails_the_opcode() {
+fn a_rejected_result_fails_the_opcode() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_commit(|fact| matches!(fact, crate::state::JobFact::OpEnded { .. }));
     driver.feed(JobEvent::Committed(Err(Fault::new(FaultCode::WrongInput, "too large"))));
     driver.run();
     driver.check_ended();
     assert_eq!(driver.outcome().ops, [(JobStatus::Error, None, Some("too large".into()))]);
-    assert!(driver.world.disks.is_empty(), "not taken back");
+    assert!(driver.world.disks.is_empty(), "not rolled back");
 }
 
 #[test]
-fn a_node_that_says_more_than_the_log_takes_does_not_hold_its_job() {
+fn oversized_node_output_does_not_block_the_job() {
     let long = || "x".repeat(ENTRY_BYTES_MAX);
-    let ends = [
+    let results = [
         StepResult::Done(CallOutcome::with_notes(vec![long()])),
         StepResult::Done(CallOutcome { warnings: vec![long()], ..CallOutcome::default() }),
         StepResult::Failed(Fault::new(FaultCode::EnvironmentError, long())),
     ];
-    for (end, undo) in ends.iter().flat_map(|end| [(end, "1.0.1"), (end, "1.0.0u")]) {
+    for (result, step) in results.iter().flat_map(|result| [(result, "1.0.1"), (result, "1.0.0u")])
+    {
         let mut driver = Driver::of([create(0), create(1), create(2)]);
         driver.entry_bytes_max = ENTRY_BYTES_MAX;
         driver.world.fails("1.0.2");
-        driver.world.ends(undo, end.clone());
+        driver.world.ends(step, result.clone());
         driver.run();
         driver.check_ended();
         assert_eq!(driver.n_abandoned, 0);
@@ -136,7 +137,7 @@ fn a_node_that_says_more_than_the_log_takes_does_not_hold_its_job() {
 }
 
 #[test]
-fn a_plan_that_the_log_does_not_take_fails_the_opcode() {
+fn an_oversized_plan_fails_the_opcode() {
     let mut driver = Driver::of([create(0)]);
     driver.entry_bytes_max = ENTRY_BYTES_MAX;
     driver.run_until(|effect| matches!(effect, JobEffect::Check { .. }));
@@ -151,7 +152,7 @@ fn a_plan_that_the_log_does_not_take_fails_the_opcode() {
 }
 
 #[test]
-fn a_refused_record_of_taking_back_ends_the_opcode() {
+fn a_rejected_undo_record_ends_the_opcode() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.fails("1.0.1");
     let refused = || JobEvent::Committed(Err(Fault::new(FaultCode::InternalError, "no such step")));
@@ -165,20 +166,20 @@ fn a_refused_record_of_taking_back_ends_the_opcode() {
 }
 
 #[test]
-fn a_node_that_claims_to_follow_another_master_does_not_hold_its_job() {
+fn a_node_that_claims_to_follow_another_master_does_not_block_the_job() {
     for step in ["1.0.1", "1.0.0u"] {
         let mut driver = Driver::of([create(0), create(1), create(2)]);
         driver.world.fails("1.0.2");
         driver.world.contests(step);
         driver.run();
         driver.check_ended();
-        assert_eq!(driver.n_abandoned, 1, "the log was asked once who is right");
+        assert_eq!(driver.n_abandoned, 1, "the log confirms the attempt once");
         assert_eq!(driver.record().status(), JobStatus::Error);
     }
 }
 
 #[test]
-fn a_call_without_an_answer_is_given_up_when_somebody_wants_to_do_without_the_node() {
+fn an_abandoned_call_is_rolled_back() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.run_until_call();
     let fault = Fault::new(FaultCode::OutcomeUnknown, "no answer");
@@ -190,7 +191,7 @@ fn a_call_without_an_answer_is_given_up_when_somebody_wants_to_do_without_the_no
 
 /// The node restarted, and the repeated call found no actor there.
 #[test]
-fn what_a_node_may_have_settled_before_it_was_given_up_stays() {
+fn an_abandoned_call_that_may_have_settled_is_not_rolled_back() {
     let mut driver = Driver::of([create(0), Step { settles: true, ..create(1) }]);
     driver.run_until_call();
     driver.feed(JobEvent::CallEnded(CallEnd::Done(CallOutcome::default())));
@@ -204,7 +205,7 @@ fn what_a_node_may_have_settled_before_it_was_given_up_stays() {
 
 /// The machine was powered off after the call had been sent once.
 #[test]
-fn what_a_node_may_have_settled_before_it_went_off_stays() {
+fn a_call_that_may_have_settled_before_power_off_is_not_rolled_back() {
     let settled = Step { settles: true, ..create(1) };
     let mut driver = Driver::of([create(0), settled]);
     driver.run_until_call();
@@ -220,7 +221,7 @@ fn what_a_node_may_have_settled_before_it_went_off_stays() {
 }
 
 #[test]
-fn only_who_needs_the_answer_waits_for_a_node_that_has_had_its_time() {
+fn a_timed_out_call_is_resent_unless_the_step_may_fail() {
     for may_fail in [true, false] {
         let mut driver = Driver::of([Step { may_fail, ..write(0) }]);
         driver.run_until_call();
@@ -233,7 +234,7 @@ fn only_who_needs_the_answer_waits_for_a_node_that_has_had_its_time() {
 }
 
 #[test]
-fn a_placement_that_is_not_the_present_one_touches_nothing_more() {
+fn a_stale_attempt_ignores_all_further_events() {
     let mut driver = Driver::of([create(0)]);
     let commit = |effect: &JobEffect| matches!(effect, JobEffect::Commit(_));
     driver.run_until(commit);
@@ -245,7 +246,7 @@ fn a_placement_that_is_not_the_present_one_touches_nothing_more() {
 }
 
 #[test]
-fn a_node_that_knows_a_later_reign_ends_the_placement() {
+fn a_node_with_a_later_master_term_ends_the_attempt() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     let effects = driver.effects_of(JobEvent::CallEnded(CallEnd::Failed(stale())));
@@ -260,7 +261,7 @@ fn a_node_that_knows_a_later_reign_ends_the_placement() {
 }
 
 #[test]
-fn a_job_that_is_placed_anew_while_its_old_actor_lives_is_done_once() {
+fn a_job_placed_again_while_its_old_actor_lives_runs_once() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.run_until_call();
     // Place the job again, so that the log rejects the old actor's entries.
@@ -274,7 +275,7 @@ fn a_job_that_is_placed_anew_while_its_old_actor_lives_is_done_once() {
 }
 
 #[test]
-fn a_job_that_ended_behind_its_back_gives_up_its_locks() {
+fn a_job_that_ended_in_the_log_releases_its_locks() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Gather(_)));
     driver.log.apply(driver.log.cancel_command(driver.job));
@@ -287,7 +288,7 @@ fn a_job_that_ended_behind_its_back_gives_up_its_locks() {
 }
 
 #[test]
-fn a_job_that_was_forgotten_gives_up_its_locks() {
+fn a_job_that_no_longer_exists_releases_its_locks() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Commit(_)));
     let gone = || Fault::new(FaultCode::UnknownEntity, "job 1 does not exist");
@@ -297,7 +298,7 @@ fn a_job_that_was_forgotten_gives_up_its_locks() {
 }
 
 #[test]
-fn jobs_beside_it_are_not_touched() {
+fn a_failure_does_not_affect_other_jobs() {
     let mut driver = Driver::of([create(0)]);
     let other = driver.log.submit(NewJob { ..new_job(1) });
     driver.world.fails("1.0.0");

@@ -12,11 +12,11 @@ use super::world::Way;
 use crate::state::JobFact;
 
 fn diverged(driver: &Driver) -> bool {
-    driver.record().ops[0].fault.as_ref().is_some_and(|f| f.code == FaultCode::LuDiverged)
+    driver.record().ops[0].fault.as_ref().is_some_and(|fault| fault.code == FaultCode::LuDiverged)
 }
 
 #[test]
-fn a_node_with_an_open_call_learns_of_the_reign_before_anything_is_sent() {
+fn a_node_with_an_open_call_gets_the_master_term_first() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.goes("1.0.1", &[Way::LostAfter]);
     driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(WaitReason::Retry { .. }))));
@@ -40,7 +40,7 @@ fn a_result_that_the_node_knows_is_taken_without_calling_again() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_asked_again_with_growing_pauses() {
+fn an_unresponsive_node_is_retried_with_backoff() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     driver.crash();
@@ -64,7 +64,7 @@ fn a_job_keeps_its_locks_while_its_node_does_not_answer() {
 }
 
 #[test]
-fn a_call_that_an_old_leader_may_have_sent_is_never_given_up() {
+fn a_call_that_an_old_leader_may_have_sent_is_retried() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     driver.crash();
@@ -75,7 +75,7 @@ fn a_call_that_an_old_leader_may_have_sent_is_never_given_up() {
 }
 
 #[test]
-fn a_job_that_has_not_begun_begins_anew() {
+fn a_job_that_has_not_begun_starts_over() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Check { .. }));
     driver.crash();
@@ -84,7 +84,7 @@ fn a_job_that_has_not_begun_begins_anew() {
 }
 
 #[test]
-fn an_undo_that_was_under_way_is_asked_after_first() {
+fn an_open_undo_is_resolved_first() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.fails("1.0.1");
     driver.world.goes("1.0.1u", &[Way::LostAfter]);
@@ -99,7 +99,7 @@ fn an_undo_that_was_under_way_is_asked_after_first() {
 }
 
 #[test]
-fn unwinding_never_asks_the_unit() {
+fn a_rollback_never_consults_the_logical_unit() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.fails("1.0.1");
     driver.run_until_commit(|fact| matches!(fact, JobFact::UndoEnded { .. }));
@@ -112,7 +112,7 @@ fn unwinding_never_asks_the_unit() {
 }
 
 #[test]
-fn after_a_crash_a_job_waits_for_a_holder_anew() {
+fn a_wait_for_a_raft_member_restarts_after_a_crash() {
     let mut driver = Driver::of([give_log(), create(0)]);
     driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder { .. }));
     driver.crash();
@@ -124,7 +124,7 @@ fn after_a_crash_a_job_waits_for_a_holder_anew() {
 }
 
 #[test]
-fn another_program_unwinds_what_the_journal_has() {
+fn a_diverged_replay_rolls_back_the_journaled_steps() {
     let mut driver = Driver::of([create(0), add(1), wait(), create(1)]);
     driver.run_until(|effect| matches!(effect, JobEffect::Wait(_)));
     driver.diverges = true;
@@ -137,13 +137,13 @@ fn another_program_unwinds_what_the_journal_has() {
 }
 
 #[test]
-fn another_program_lets_the_open_call_end_before_it_unwinds() {
-    for ways in [&[][..], &[Way::LostBefore], &[Way::LostAfter]] {
+fn a_diverged_replay_finishes_the_open_call_before_rolling_back() {
+    for faults in [&[][..], &[Way::LostBefore], &[Way::LostAfter]] {
         // The open call has no undo, so the rollback alone would not wait for it.
         let mut driver = Driver::of([create(0), write(0), create(1)]);
-        driver.world.goes("1.0.1", ways);
+        driver.world.goes("1.0.1", faults);
         driver.run_until(|effect| match effect {
-            JobEffect::Call { step, .. } => step.seq == 1 && ways.is_empty(),
+            JobEffect::Call { step, .. } => step.seq == 1 && faults.is_empty(),
             JobEffect::Waits(Some(WaitReason::Retry { .. })) => true,
             _ => false,
         });
@@ -151,14 +151,14 @@ fn another_program_lets_the_open_call_end_before_it_unwinds() {
         driver.crash();
         driver.run();
         driver.check_ended();
-        assert!(diverged(&driver), "{ways:?}");
+        assert!(diverged(&driver), "{faults:?}");
         let executed: Vec<String> = driver.world.executed.iter().map(ToString::to_string).collect();
-        assert_eq!(executed, ["1.0.0", "1.0.1", "1.0.0u"], "{ways:?}");
+        assert_eq!(executed, ["1.0.0", "1.0.1", "1.0.0u"], "{faults:?}");
     }
 }
 
 #[test]
-fn another_program_in_the_second_opcode_leaves_the_first() {
+fn a_diverged_replay_in_the_second_opcode_keeps_the_first() {
     let mut driver = Driver::new(vec![
         OpScript::new([create(0)]),
         OpScript::new([create(1), create(2)]),
@@ -177,7 +177,7 @@ fn another_program_in_the_second_opcode_leaves_the_first() {
 }
 
 #[test]
-fn a_failure_whose_unwinding_was_not_decided_yet_unwinds() {
+fn a_failure_rolls_back_even_if_the_rollback_was_not_committed() {
     let mut driver = Driver::of([create(0)]);
     driver.world.fails("1.0.0");
     driver.run_until_commit(|fact| matches!(fact, JobFact::Unwinding { .. }));
@@ -188,7 +188,7 @@ fn a_failure_whose_unwinding_was_not_decided_yet_unwinds() {
 }
 
 #[test]
-fn a_job_of_which_only_the_end_is_missing_ends() {
+fn a_job_that_crashed_before_its_last_commit_succeeds() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_commit(|fact| matches!(fact, JobFact::OpEnded { .. }));
     driver.crash();
@@ -198,7 +198,7 @@ fn a_job_of_which_only_the_end_is_missing_ends() {
 }
 
 #[test]
-fn a_stale_answer_about_the_reign_is_not_taken_for_one() {
+fn a_late_answer_to_the_master_term_is_ignored() {
     let mut driver = Driver::of([create(0)]);
     driver.run_until_call();
     let fault = Fault::new(FaultCode::NotDelivered, "late");

@@ -78,7 +78,7 @@ impl Queue {
 
 // covers: Q29 Q30
 #[test]
-fn the_most_urgent_runs_first_then_the_oldest() {
+fn jobs_run_by_priority_then_by_age() {
     let mut queue = Queue::new();
     for priority in [0, 10, -10, 0, -20] {
         queue.submit(urgent(priority));
@@ -88,7 +88,7 @@ fn the_most_urgent_runs_first_then_the_oldest() {
 
 // covers: Q28
 #[test]
-fn no_more_run_than_may() {
+fn running_jobs_are_limited() {
     let mut queue = Queue::new();
     for _ in 0..4 {
         queue.submit(new_job(1));
@@ -131,13 +131,13 @@ fn a_job_is_queued_once() {
 #[test]
 fn a_job_that_was_canceled_while_queued_does_not_begin() {
     let mut queue = Queue::new();
-    let one = queue.submit(new_job(1));
-    let other = queue.submit(new_job(1));
+    let first = queue.submit(new_job(1));
+    let second = queue.submit(new_job(1));
     queue.next(0);
-    queue.scheduler.ended(JobId(one));
+    queue.scheduler.ended(JobId(first));
     let third = queue.submit(new_job(1));
     queue.scheduler.ended(JobId(third));
-    assert_eq!(queue.next(MANY), [other]);
+    assert_eq!(queue.next(MANY), [second]);
 }
 
 // covers: Q33
@@ -187,7 +187,7 @@ fn a_dependency_that_ended_as_listed_lets_the_job_begin() {
 
 // covers: O94 Q33
 #[test]
-fn a_dependency_that_is_counted_back_gets_its_number_with_the_job() {
+fn a_relative_dependency_is_resolved_on_submission() {
     let back = |back| {
         let dependency = Dependency { back: Some(back), ..Dependency::on(JobId(0), Vec::new()) };
         job_with(OpCommon { depends: vec![dependency], ..OpCommon::default() })
@@ -213,7 +213,7 @@ fn a_dependency_that_is_counted_back_gets_its_number_with_the_job() {
 
 // covers: Q33
 #[test]
-fn a_job_cannot_depend_on_itself_or_on_what_never_was() {
+fn a_job_cannot_depend_on_itself_or_on_an_unknown_job() {
     let mut queue = Queue::new();
     let itself = queue.submit(depending(1, &[]));
     let Readiness::Fails(fault) = queue.readiness(itself) else { panic!("ready") };
@@ -246,23 +246,23 @@ fn a_dependency_no_longer_matters_to_a_job_that_has_begun() {
 }
 
 #[test]
-fn a_new_leader_resumes_what_has_begun_before_anything_else_and_whatever_the_limit() {
+fn a_new_leader_resumes_started_jobs_first_and_ignores_the_limit() {
     let mut queue = Queue::new();
     let begun: Vec<u64> = (0..3).map(|_| queue.submit(urgent(10))).collect();
     for job in &begun {
         queue.log.job(JobId(*job), vec![began(0)]);
     }
     // If these took all slots, they might wait for the locks of jobs that never get one.
-    let urgent: Vec<u64> = (0..3).map(|_| queue.submit(urgent(-20))).collect();
+    let high_priority: Vec<u64> = (0..3).map(|_| queue.submit(urgent(-20))).collect();
     queue.take_over();
     assert_eq!(queue.next(2), begun);
     queue.end(begun[0], JobStatus::Success);
-    assert_eq!(queue.next(3), [urgent[0]]);
+    assert_eq!(queue.next(3), [high_priority[0]]);
 }
 
 // covers: Q31
 #[test]
-fn a_queued_job_that_becomes_urgent_begins_first() {
+fn a_queued_job_whose_priority_is_raised_begins_first() {
     let mut queue = Queue::new();
     let first = queue.submit(urgent(0));
     let second = queue.submit(urgent(0));
@@ -306,7 +306,7 @@ fn a_pause_holds_back_the_jobs_above_its_watermark_until_an_earlier_rule_accepts
 
 // covers: Q46
 #[test]
-fn a_rejected_job_ends_even_if_the_queue_has_no_room() {
+fn a_rejected_job_ends_even_if_no_slot_is_free() {
     let mut queue = Queue::new();
     let running = queue.submit(new_job(1));
     let queued = queue.submit(new_job(1));

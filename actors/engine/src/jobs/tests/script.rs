@@ -43,9 +43,9 @@ fn call(call: impl Into<NodeCall>) -> Act {
     Act::call(node_id(2), call)
 }
 
-fn step(name: String, act: Act, undo: Option<Act>) -> Step {
+fn step(name: String, action: Act, undo: Option<Act>) -> Step {
     let line = format!("* {name}");
-    Step::new(name, act).undone_by(undo).says(line)
+    Step::new(name, action).undone_by(undo).says(line)
 }
 
 /// Creates a disk. The undo action removes it.

@@ -21,17 +21,17 @@ fn undone(driver: &Driver) -> Vec<(u32, bool)> {
 }
 
 #[test]
-fn a_failure_at_each_step_takes_back_what_is_owed_last_first() {
+fn a_failure_at_any_step_rolls_back_in_reverse_order() {
     // Each call of the script, with the steps to undo if it fails. Step 3 is a config change.
     let cases: [(u32, &[u32]); 4] = [(0, &[0]), (1, &[1, 0]), (2, &[1, 0]), (6, &[6, 3, 1, 0])];
-    for (seq, owed) in cases {
+    for (seq, to_undo) in cases {
         let mut driver = Driver::new(vec![OpScript::every_kind()]);
         driver.world.fails(&format!("1.0.{seq}"));
         driver.run();
         driver.check_ended();
-        let expected: Vec<(u32, bool)> = owed.iter().map(|seq| (*seq, true)).collect();
+        let expected: Vec<(u32, bool)> = to_undo.iter().map(|seq| (*seq, true)).collect();
         assert_eq!(undone(&driver), expected, "after step {seq}");
-        let calls = owed.iter().filter(|seq| **seq != 3).map(|seq| format!("1.0.{seq}u"));
+        let calls = to_undo.iter().filter(|seq| **seq != 3).map(|seq| format!("1.0.{seq}u"));
         assert_eq!(driver.world.effects(Direction::Undo), calls.collect::<Vec<_>>());
         assert!(driver.world.disks.is_empty());
         assert!(driver.log.state.instances.is_empty());
@@ -41,7 +41,7 @@ fn a_failure_at_each_step_takes_back_what_is_owed_last_first() {
 }
 
 #[test]
-fn an_undo_that_fails_is_said_and_the_others_go_on() {
+fn a_failed_undo_is_logged_and_the_rollback_continues() {
     for failing in [0, 1, 6] {
         let mut driver = Driver::new(vec![OpScript::every_kind()]);
         driver.world.fails("1.0.6");
@@ -61,23 +61,24 @@ fn an_undo_that_fails_is_said_and_the_others_go_on() {
 }
 
 #[test]
-fn a_change_that_cannot_be_taken_back_is_said_and_the_others_go_on() {
-    let mut unwell = add(1);
+fn a_rejected_config_undo_is_logged_and_the_rollback_continues() {
+    let mut bad_undo = add(1);
     // The state machine rejects this undo action, because the instance does not exist.
-    unwell.undo = Some(mark_act(9, None));
-    let mut driver = Driver::of([create(0), unwell, create(1)]);
+    bad_undo.undo = Some(mark_act(9, None));
+    let mut driver = Driver::of([create(0), bad_undo, create(1)]);
     driver.world.fails("1.0.2");
     driver.run();
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
     assert_eq!(driver.world.effects(Direction::Undo), ["1.0.2u", "1.0.0u"]);
-    let said = driver.said();
-    let warning = said.iter().find(|line| line.starts_with("could not roll back 'add instance 1'"));
-    assert!(warning.is_some_and(|line| line.ends_with("does not exist")), "{said:?}");
+    let messages = driver.said();
+    let warning =
+        messages.iter().find(|line| line.starts_with("could not roll back 'add instance 1'"));
+    assert!(warning.is_some_and(|line| line.ends_with("does not exist")), "{messages:?}");
 }
 
 #[test]
-fn what_may_fail_becomes_a_warning() {
+fn the_failure_of_an_optional_step_is_a_warning() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::of([may_fail, create(1)]);
@@ -90,7 +91,7 @@ fn what_may_fail_becomes_a_warning() {
 }
 
 #[test]
-fn what_may_fail_is_taken_back_when_a_later_step_fails() {
+fn a_failed_optional_step_is_rolled_back_when_a_later_step_fails() {
     let mut may_fail = create(0);
     may_fail.may_fail = true;
     let mut driver = Driver::of([may_fail, create(1)]);
@@ -102,7 +103,7 @@ fn what_may_fail_is_taken_back_when_a_later_step_fails() {
 }
 
 #[test]
-fn nothing_is_unwound_where_nothing_is_owed() {
+fn no_rollback_starts_if_no_step_has_an_undo() {
     let mut driver = Driver::of([wait(), write(0)]);
     driver.world.fails("1.0.1");
     driver.run();
@@ -112,7 +113,7 @@ fn nothing_is_unwound_where_nothing_is_owed() {
 }
 
 #[test]
-fn a_call_that_never_left_is_not_taken_back() {
+fn a_call_that_was_never_sent_is_not_rolled_back() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.goes("1.0.1", &[Way::NotSent]);
     driver.run();
@@ -123,7 +124,7 @@ fn a_call_that_never_left_is_not_taken_back() {
 }
 
 #[test]
-fn a_first_call_that_never_left_leaves_nothing_to_do() {
+fn nothing_is_rolled_back_if_the_first_call_was_never_sent() {
     let mut driver = Driver::of([create(0)]);
     driver.world.goes("1.0.0", &[Way::NotSent]);
     driver.run();
@@ -133,7 +134,7 @@ fn a_first_call_that_never_left_leaves_nothing_to_do() {
 }
 
 #[test]
-fn an_undo_that_never_left_is_sent_until_it_does() {
+fn an_undo_is_retried_until_it_is_delivered() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.fails("1.0.1");
     driver.world.goes("1.0.0u", &[Way::NotSent, Way::NotSent, Way::LostBefore, Way::NotSent]);
@@ -144,10 +145,10 @@ fn an_undo_that_never_left_is_sent_until_it_does() {
 }
 
 #[test]
-fn the_undo_of_a_wait_is_none() {
-    let mut odd = wait();
-    odd.undo = Some(Act::Wait { duration: gantry_model::units::Millis(3) });
-    let mut driver = Driver::of([odd, write(0)]);
+fn a_wait_as_undo_action_does_nothing() {
+    let mut step = wait();
+    step.undo = Some(Act::Wait { duration: gantry_model::units::Millis(3) });
+    let mut driver = Driver::of([step, write(0)]);
     driver.world.fails("1.0.1");
     driver.run();
     driver.check_ended();
@@ -155,7 +156,7 @@ fn the_undo_of_a_wait_is_none() {
 }
 
 #[test]
-fn the_cause_keeps_its_code() {
+fn a_failed_opcode_keeps_the_fault_code_of_its_cause() {
     let mut driver = Driver::of([create(0)]);
     driver.world.fails("1.0.0");
     driver.run();

@@ -10,7 +10,7 @@ use crate::state::JobFact;
 use crate::state::tests::sample::instance_name;
 
 #[test]
-fn a_job_does_its_steps_in_order_and_answers() {
+fn a_job_runs_its_steps_in_order_and_returns_its_result() {
     let mut driver = Driver::new(vec![OpScript::every_kind()]);
     driver.run();
     driver.check_ended();
@@ -20,11 +20,11 @@ fn a_job_does_its_steps_in_order_and_answers() {
     assert_eq!(outcome.ops, [(JobStatus::Success, Some("answer".into()), None)]);
     assert!(driver.log.state.instance_by_name(&instance_name(1)).is_some());
     assert_eq!((driver.n_ended, driver.n_abandoned), (1, 0));
-    assert_eq!(driver.pauses_ms, [7], "only the step that waits, waits");
+    assert_eq!(driver.pauses_ms, [7], "only the wait step sleeps");
 }
 
 #[test]
-fn what_steps_and_nodes_say_is_in_the_log_once() {
+fn step_and_node_messages_are_logged_once() {
     let mut driver = Driver::of([create(0), write(0)]);
     driver.run();
     assert_eq!(driver.said(), ["* create disk 0", "did 1.0.0", "* write disk 0", "did 1.0.1"]);
@@ -32,7 +32,7 @@ fn what_steps_and_nodes_say_is_in_the_log_once() {
 
 // covers: Q20
 #[test]
-fn people_see_a_job_wait_then_run() {
+fn the_status_changes_from_waiting_to_running() {
     let mut driver = Driver::of([create(0)]);
     driver.occupy();
     driver.run();
@@ -44,7 +44,7 @@ fn people_see_a_job_wait_then_run() {
 }
 
 #[test]
-fn locks_are_in_the_log_with_the_first_step_and_gone_with_the_end() {
+fn locks_are_committed_with_the_first_step_and_released_with_the_last() {
     let mut driver = Driver::of([create(0)]);
     let first = driver.run_until_commit(|_| true);
     assert!(matches!(&first[0], JobFact::Locks(held) if held.len() == 2));
@@ -53,7 +53,7 @@ fn locks_are_in_the_log_with_the_first_step_and_gone_with_the_end() {
     let mut driver = Driver::of([create(0)]);
     let last = driver.run_until_commit(|fact| matches!(fact, JobFact::OpEnded { .. }));
     assert_eq!(last.last(), Some(&JobFact::Locks(Vec::new())));
-    assert!(!driver.table.is_empty(), "released before the log knows");
+    assert!(!driver.table.is_empty(), "locks were released before the commit");
 }
 
 // covers: Q4
@@ -69,7 +69,7 @@ fn a_dry_run_stops_after_the_check() {
 }
 
 #[test]
-fn a_dry_run_says_what_the_check_says() {
+fn a_dry_run_reports_a_failed_check() {
     let common = OpCommon { dry_run: true, ..OpCommon::default() };
     let mut driver = Driver::new(vec![OpScript { common, ..OpScript::refused("no") }]);
     driver.run();
@@ -78,7 +78,7 @@ fn a_dry_run_says_what_the_check_says() {
 }
 
 #[test]
-fn an_opcode_without_steps_just_answers() {
+fn an_opcode_without_steps_returns_its_result() {
     let mut driver = Driver::of([]);
     driver.run();
     driver.check_ended();
@@ -92,11 +92,11 @@ fn locks_are_dropped_between_opcodes() {
     driver.run_until(|effect| matches!(effect, JobEffect::Declare { op_idx: 1, stage: 0 }));
     assert!(driver.table.is_empty(), "the table: {:?}", driver.table.rows());
     assert!(driver.log.state.locks.is_empty());
-    assert_eq!(driver.record().status(), JobStatus::Queued, "between two opcodes (Q21)");
+    assert_eq!(driver.record().status(), JobStatus::Queued, "between two opcodes");
 }
 
 #[test]
-fn opcodes_follow_each_other() {
+fn opcodes_run_in_order() {
     let ops = vec![
         OpScript::new([create(0), add(1)]),
         OpScript::new([mark(1, 1)]),
@@ -111,7 +111,7 @@ fn opcodes_follow_each_other() {
 
 // covers: Q21
 #[test]
-fn an_opcode_that_fails_ends_the_rest_and_leaves_what_was_done_before_it() {
+fn a_failed_opcode_fails_later_opcodes_and_keeps_earlier_results() {
     let ops = vec![
         OpScript::new([create(0)]),
         OpScript::new([create(1), create(2)]),

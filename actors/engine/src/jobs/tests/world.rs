@@ -57,8 +57,8 @@ impl World {
     }
 
     /// Injects `faults` into the next calls of the named step, one fault per call.
-    pub(super) fn goes(&mut self, step: &str, ways: &[Way]) {
-        self.ways.entry(step.to_owned()).or_default().extend(ways);
+    pub(super) fn goes(&mut self, step: &str, faults: &[Way]) {
+        self.ways.entry(step.to_owned()).or_default().extend(faults);
     }
 
     /// Returns the names of the steps executed in `direction`, in order.
@@ -67,24 +67,24 @@ impl World {
         executed.map(ToString::to_string).collect()
     }
 
-    pub(super) fn call(&mut self, reign: ReignId, step: StepId, call: &NodeCall) -> CallEnd {
+    pub(super) fn call(&mut self, term: ReignId, step: StepId, call: &NodeCall) -> CallEnd {
         self.sent.push(step);
         let name = step.to_string();
-        let way = self.ways.get_mut(&name).and_then(VecDeque::pop_front);
+        let injected = self.ways.get_mut(&name).and_then(VecDeque::pop_front);
         let fault = |text: &str| Fault::new(FaultCode::OutcomeUnknown, text);
-        match way {
+        match injected {
             Some(Way::NotSent) => return CallEnd::NotSent(fault("not connected")),
             Some(Way::LostBefore) => return CallEnd::Unknown(fault("connection lost")),
             Some(Way::LostAfter) | None => {}
         }
-        if reign < self.reign || self.contested.contains(&name) {
+        if term < self.reign || self.contested.contains(&name) {
             return CallEnd::Failed(Fault::new(FaultCode::StaleToken, "an old reign"));
         }
         if !self.results.contains_key(&step) {
             let result = self.execute(step, &name, call);
             self.results.insert(step, result);
         }
-        match (way, &self.results[&step]) {
+        match (injected, &self.results[&step]) {
             (Some(_), _) => CallEnd::Unknown(fault("connection lost")),
             (None, StepResult::Done(outcome)) => CallEnd::Done(outcome.clone()),
             (None, StepResult::Failed(fault)) => CallEnd::Failed(fault.clone()),
@@ -115,17 +115,17 @@ impl World {
     /// the node has executed it.
     pub(super) fn install(
         &mut self,
-        reign: ReignId,
+        term: ReignId,
         step: StepId,
     ) -> Result<Option<StepResult>, Fault> {
         if self.deaf > 0 {
             self.deaf -= 1;
             return Err(Fault::new(FaultCode::NotDelivered, "not connected"));
         }
-        if reign < self.reign {
+        if term < self.reign {
             return Err(Fault::new(FaultCode::StaleToken, "an old reign"));
         }
-        self.reign = reign;
+        self.reign = term;
         Ok(self.results.get(&step).cloned())
     }
 }

@@ -5,15 +5,15 @@ use super::*;
 // covers: L23 L74
 #[test]
 fn rows_name_lock_mode_owners_and_pending() {
-    let mut desk = Desk::default();
-    desk.acquire(1, "node/a=s");
-    desk.acquire(2, "instance/web=x node/a=s");
-    desk.acquire(3, "node/a=x");
-    desk.acquire(5, "node/a=s");
-    desk.acquire(4, "node/a=s");
-    desk.acquire(6, "node/[lockset]=x");
+    let mut fixture = Desk::default();
+    fixture.acquire(1, "node/a=s");
+    fixture.acquire(2, "instance/web=x node/a=s");
+    fixture.acquire(3, "node/a=x");
+    fixture.acquire(5, "node/a=s");
+    fixture.acquire(4, "node/a=s");
+    fixture.acquire(6, "node/[lockset]=x");
     assert_eq!(
-        desk.rows(),
+        fixture.rows(),
         [
             "instance/web exclusive [2]",
             "node/[lockset] - [] exclusive:6",
@@ -25,51 +25,51 @@ fn rows_name_lock_mode_owners_and_pending() {
 // covers: L23 L74
 #[test]
 fn rows_come_in_the_order_of_acquisition() {
-    let mut desk = Desk::default();
-    let all = "cluster/BGL=s instance/[lockset]=s nodegroup/g=s node/a=s node/b=s node-res/a=s \
+    let mut fixture = Desk::default();
+    let locks = "cluster/BGL=s instance/[lockset]=s nodegroup/g=s node/a=s node/b=s node-res/a=s \
                network/n=s cluster/config=s";
-    desk.acquire(1, all);
-    let names: Vec<String> = desk.table.rows().iter().map(|row| row.name.to_string()).collect();
-    assert_eq!(names.join("=s ") + "=s", all);
+    fixture.acquire(1, locks);
+    let names: Vec<String> = fixture.table.rows().iter().map(|row| row.name.to_string()).collect();
+    assert_eq!(names.join("=s ") + "=s", locks);
 }
 
 // covers: L23
 #[test]
-fn a_lock_that_nobody_holds_or_wants_has_no_row() {
-    let mut desk = Desk::default();
-    desk.acquire(1, "node/a=x node/b=x");
-    desk.acquire(2, "node/a=x");
-    desk.acquire(1, "node/b=-");
-    desk.release(2);
-    assert_eq!(desk.rows(), ["node/a exclusive [1]"]);
-    desk.release(1);
-    assert!(desk.rows().is_empty());
+fn an_unused_lock_has_no_row() {
+    let mut fixture = Desk::default();
+    fixture.acquire(1, "node/a=x node/b=x");
+    fixture.acquire(2, "node/a=x");
+    fixture.acquire(1, "node/b=-");
+    fixture.release(2);
+    assert_eq!(fixture.rows(), ["node/a exclusive [1]"]);
+    fixture.release(1);
+    assert!(fixture.rows().is_empty());
 }
 
 // covers: L23
 #[test]
-fn the_number_of_locks_held_is_that_of_the_rows() {
-    let mut desk = Desk::default();
-    desk.acquire(1, "node/a=s instance/web=x");
-    desk.acquire(2, "node/a=s");
-    desk.acquire(3, "node/a=x");
-    assert_eq!(desk.table.n_held(), 3, "{:?}", desk.rows());
-    desk.acquire(1, "node/a=-");
-    desk.release(2);
-    assert_eq!(desk.table.n_held(), 2, "{:?}", desk.rows());
-    desk.acquire(3, "node/a=s");
-    assert_eq!(desk.table.n_held(), 2, "a downgrade is no second lock");
-    desk.release(1);
-    desk.release(3);
-    assert_eq!(desk.table.n_held(), 0);
+fn n_held_counts_each_holder_of_each_lock() {
+    let mut fixture = Desk::default();
+    fixture.acquire(1, "node/a=s instance/web=x");
+    fixture.acquire(2, "node/a=s");
+    fixture.acquire(3, "node/a=x");
+    assert_eq!(fixture.table.n_held(), 3, "{:?}", fixture.rows());
+    fixture.acquire(1, "node/a=-");
+    fixture.release(2);
+    assert_eq!(fixture.table.n_held(), 2, "{:?}", fixture.rows());
+    fixture.acquire(3, "node/a=s");
+    assert_eq!(fixture.table.n_held(), 2, "a downgrade does not add a lock");
+    fixture.release(1);
+    fixture.release(3);
+    assert_eq!(fixture.table.n_held(), 0);
 }
 
 // covers: L23 L15
 #[test]
 fn an_upgrade_is_listed_as_owner_and_as_pending() {
-    let mut desk = Desk::default();
-    desk.acquire(1, "node/a=s");
-    desk.acquire(2, "node/a=s");
-    desk.acquire(1, "node/a=x");
-    assert_eq!(desk.rows(), ["node/a shared [1,2] exclusive:1"]);
+    let mut fixture = Desk::default();
+    fixture.acquire(1, "node/a=s");
+    fixture.acquire(2, "node/a=s");
+    fixture.acquire(1, "node/a=x");
+    assert_eq!(fixture.rows(), ["node/a shared [1,2] exclusive:1"]);
 }

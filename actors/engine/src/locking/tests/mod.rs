@@ -59,7 +59,7 @@ impl Desk {
     fn restore(&mut self, job: u64, attempt: u64, text: &str) -> Vec<String> {
         let held = changes(text).into_iter().map(|(name, change)| match change {
             LockChange::Hold(mode) => (name, mode),
-            LockChange::Release => panic!("only what is held is restored"),
+            LockChange::Release => panic!("only held locks can be restored"),
         });
         let job = JobId(job);
         let attempt = JobAttempt(attempt);
@@ -82,8 +82,9 @@ impl Desk {
         let text = rows.iter().map(|row| {
             let mode = row.mode.map_or("-", LockMode::as_str);
             let pending = row.pending.iter();
-            let pending: Vec<String> =
-                pending.map(|(mode, who)| format!("{}:{}", mode.as_str(), jobs(who))).collect();
+            let pending: Vec<String> = pending
+                .map(|(mode, waiters)| format!("{}:{}", mode.as_str(), jobs(waiters)))
+                .collect();
             format!("{} {mode} [{}] {}", row.name, jobs(&row.owners), pending.join(" "))
         });
         text.map(|row| row.trim_end().to_owned()).collect()
@@ -107,7 +108,7 @@ fn changes(text: &str) -> Vec<(LockName, LockChange)> {
             "x" => LockChange::Hold(LockMode::Exclusive),
             "s" => LockChange::Hold(LockMode::Shared),
             "-" => LockChange::Release,
-            other => panic!("{other} is no change"),
+            other => panic!("{other} is not a lock change"),
         };
         (lock(name), change)
     };

@@ -90,17 +90,17 @@ impl World {
     /// Runs the next step in the script of job `index`.
     fn go(&self, state: &mut State, index: usize) {
         let job = &mut state.jobs[index];
-        let act = self.script(index).get(job.next).copied();
-        if job.phase == Phase::Refused || act.is_none() {
-            let again = job.phase == Phase::Refused && job.restarts_left > 0;
-            job.restarts_left -= u8::from(again);
-            job.phase = if again { Phase::Ready } else { Phase::Done };
+        let next_step = self.script(index).get(job.next).copied();
+        if job.phase == Phase::Refused || next_step.is_none() {
+            let restart = job.phase == Phase::Refused && job.restarts_left > 0;
+            job.restarts_left -= u8::from(restart);
+            job.phase = if restart { Phase::Ready } else { Phase::Done };
             job.next = 0;
             job.held = Locks::new();
             job.journal = (0, Locks::new());
             return step(state, LockEvent::Release { job: id(index) });
         }
-        match act {
+        match next_step {
             Some(Ask(text)) => self.ask(state, index, changes(text)),
             Some(Narrow(text)) => {
                 let changes = changes(text);
@@ -143,12 +143,12 @@ fn step(state: &mut State, event: LockEvent) {
     for effect in effects {
         match effect {
             LockEffect::Granted { job, attempt, held } => {
-                let known = state.jobs.get_mut(job.0 as usize - 1);
-                match known.filter(|known| known.attempt == attempt) {
-                    Some(known) => {
-                        known.phase = Phase::Ready;
-                        known.held = held;
-                        known.next += 1;
+                let owner = state.jobs.get_mut(job.0 as usize - 1);
+                match owner.filter(|owner| owner.attempt == attempt) {
+                    Some(owner) => {
+                        owner.phase = Phase::Ready;
+                        owner.held = held;
+                        owner.next += 1;
                     }
                     None => state.surprise = Some(format!("{attempt} of {job} is granted")),
                 }
@@ -254,10 +254,10 @@ impl Model for World {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("nothing is owned twice", |_, state: &State| owned_once(state)),
-            Property::always("told and held are the same", |_, state: &State| told_right(state)),
-            Property::always("no circle", |_, state: &State| no_circle(state)),
-            Property::always("no surprise", |_, state: &State| state.surprise.is_none()),
+            Property::always("mutual exclusion", |_, state: &State| owned_once(state)),
+            Property::always("grants match the table", |_, state: &State| told_right(state)),
+            Property::always("no deadlock", |_, state: &State| no_circle(state)),
+            Property::always("no unexpected effect", |_, state: &State| state.surprise.is_none()),
             Property::always("nothing is left", |_, state: &State| {
                 state.jobs.iter().any(|job| job.phase != Phase::Done)
                     || state.table == LockTable::default()
@@ -301,10 +301,10 @@ fn no_circle(state: &State) -> bool {
 
 fn owned_once(state: &State) -> bool {
     let held: Vec<Locks> = (0..state.jobs.len()).map(|index| table_held(state, index)).collect();
-    held.iter().enumerate().all(|(index, one)| {
-        one.iter().all(|has| {
+    held.iter().enumerate().all(|(index, locks)| {
+        locks.iter().all(|ours| {
             let mut others = held[index + 1..].iter().flatten();
-            !others.any(|theirs| in_the_way((&has.0, has.1), (&theirs.0, theirs.1)))
+            !others.any(|theirs| in_the_way((&ours.0, ours.1), (&theirs.0, theirs.1)))
         })
     })
 }
@@ -321,7 +321,7 @@ fn check(scripts: [(i8, &'static [Act]); 3]) {
     let checker = World { scripts }.checker().spawn_bfs().join();
     checker.assert_properties();
     let states = checker.unique_state_count();
-    assert!(states > 1_000, "only {states} states: the scripts hardly meet");
+    assert!(states > 1_000, "only {states} states: the scripts hardly contend");
 }
 
 // covers: L10 L13 L15 L16 L24 L71 L75 L76
@@ -367,7 +367,7 @@ fn a_set_and_its_members() {
 
 // covers: L15 L16 L24 L71 L73 L75
 #[test]
-fn three_who_upgrade_and_downgrade_one_lock() {
+fn three_jobs_upgrade_and_downgrade_one_lock() {
     check([
         (0, &[Ask("node/a=s"), Ask("node/a=x"), Effect, Narrow("node/a=s")]),
         (0, &[Ask("node/a=s"), Ask("node/a=x"), Effect, Ask("node/b=x")]),
@@ -379,16 +379,16 @@ fn three_who_upgrade_and_downgrade_one_lock() {
 /// conflicting owners, and the table reports the conflict instead of restoring both.
 // covers: L22 L75
 #[test]
-fn a_downgrade_that_is_not_in_the_journal_is_found_out() {
+fn a_downgrade_missing_from_the_journal_is_detected() {
     let scripts: [(i8, &'static [Act]); 3] = [
         (0, &[Ask("node/a=x"), Effect, Ask("node/a=s")]),
         (0, &[Ask("node/a=s"), Effect]),
         (0, &[]),
     ];
     let checker = World { scripts }.checker().spawn_bfs().join();
-    checker.assert_any_discovery("no surprise");
-    let path = checker.discovery("no surprise").expect("just asserted");
-    let surprise = path.last_state().surprise.clone().expect("a surprise");
-    assert!(surprise.contains("cannot be restored"), "{surprise}");
-    assert!(checker.discovery("nothing is owned twice").is_none());
+    checker.assert_any_discovery("no unexpected effect");
+    let path = checker.discovery("no unexpected effect").expect("just asserted");
+    let unexpected = path.last_state().surprise.clone().expect("an unexpected effect");
+    assert!(unexpected.contains("cannot be restored"), "{unexpected}");
+    assert!(checker.discovery("mutual exclusion").is_none());
 }

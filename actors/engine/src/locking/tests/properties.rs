@@ -40,8 +40,8 @@ const WIDE: Field = Field {
 const NARROW: Field =
     Field { locks: &["node/[lockset]", "node/a", "node/b"], n_jobs: 3, n_changes_max: 1 };
 
-fn any_lock(field: Field) -> impl Strategy<Value = LockName> {
-    (0..field.locks.len()).prop_map(move |index| lock(field.locks[index]))
+fn any_lock(universe: Field) -> impl Strategy<Value = LockName> {
+    (0..universe.locks.len()).prop_map(move |index| lock(universe.locks[index]))
 }
 
 fn any_mode() -> impl Strategy<Value = LockMode> {
@@ -62,10 +62,10 @@ fn any_events() -> impl Strategy<Value = Vec<LockEvent>> {
     prop_oneof![vec(any_event(WIDE), 1..EVENTS), vec(any_event(NARROW), 1..EVENTS)]
 }
 
-fn any_event(field: Field) -> impl Strategy<Value = LockEvent> {
-    let job = move || (1..=field.n_jobs).prop_map(JobId);
-    let any_lock = move || any_lock(field);
-    let any_changes = vec((any_lock(), any_change()), 1..=field.n_changes_max);
+fn any_event(universe: Field) -> impl Strategy<Value = LockEvent> {
+    let job = move || (1..=universe.n_jobs).prop_map(JobId);
+    let any_lock = move || any_lock(universe);
+    let any_changes = vec((any_lock(), any_change()), 1..=universe.n_changes_max);
     let priority = || -1_i8..=1;
     prop_oneof![
         16 => (job(), any_attempt(), priority(), any_changes)
@@ -111,11 +111,11 @@ impl Pair {
     /// Applies the event to both tables, which must produce the same effects and state.
     fn step(&mut self, event: &LockEvent) -> Vec<LockEffect> {
         let effects = self.table.step(event.clone());
-        let mut real: Vec<Said> = effects.iter().map(said).collect();
-        let mut simple = self.reference.step(event.clone());
-        real.sort();
-        simple.sort();
-        assert_eq!(real, simple, "what is said after {event:?}");
+        let mut actual: Vec<Said> = effects.iter().map(said).collect();
+        let mut expected = self.reference.step(event.clone());
+        actual.sort();
+        expected.sort();
+        assert_eq!(actual, expected, "effects of {event:?}");
         for job in (1..=JOBS).map(JobId) {
             assert_eq!(self.held(job), self.reference.held(job), "what {job} has after {event:?}");
             let waits = self.reference.waiting().contains(&job);
@@ -129,20 +129,22 @@ impl Pair {
         for job in (1..=JOBS).map(JobId) {
             let blockers = self.table.blockers(job);
             let holders = self.reference.holders(job);
-            let all: BTreeSet<JobId> = &holders | &self.reference.ahead(job);
+            let possible: BTreeSet<JobId> = &holders | &self.reference.ahead(job);
             assert_eq!(blockers.is_empty(), !self.table.is_waiting(job));
-            assert!(blockers.is_superset(&holders), "all holders in the way of {job} are named");
-            assert!(blockers.is_subset(&all), "nobody else is named as in the way of {job}");
+            assert!(blockers.is_superset(&holders), "all holders that block {job} are reported");
+            assert!(blockers.is_subset(&possible), "only jobs that block {job} are reported");
         }
     }
 
     fn check_exclusion(&self) {
-        for one in (1..=JOBS).map(JobId) {
-            for other in (one.0 + 1..=JOBS).map(JobId) {
-                let one = self.held(one);
-                let other = self.held(other);
-                let clash = one.iter().find(|has| {
-                    other.iter().any(|theirs| in_the_way((has.0, *has.1), (theirs.0, *theirs.1)))
+        for job in (1..=JOBS).map(JobId) {
+            for other in (job.0 + 1..=JOBS).map(JobId) {
+                let our_locks = self.held(job);
+                let their_locks = self.held(other);
+                let clash = our_locks.iter().find(|ours| {
+                    their_locks
+                        .iter()
+                        .any(|theirs| in_the_way((ours.0, *ours.1), (theirs.0, *theirs.1)))
                 });
                 assert_eq!(clash, None, "two jobs hold locks in conflict");
             }
@@ -153,8 +155,8 @@ impl Pair {
     fn check_no_circle(&self) {
         let mut left = self.reference.waiting();
         while !left.is_empty() {
-            let in_way = |job: JobId| &self.reference.holders(job) | &self.reference.ahead(job);
-            let next = left.iter().copied().find(|job| in_way(*job).is_disjoint(&left));
+            let blockers = |job: JobId| &self.reference.holders(job) | &self.reference.ahead(job);
+            let next = left.iter().copied().find(|job| blockers(*job).is_disjoint(&left));
             let next = next.unwrap_or_else(|| panic!("{left:?} wait for each other"));
             left.remove(&next);
         }
@@ -174,7 +176,7 @@ impl Pair {
         let mut owners = BTreeSet::new();
         let mut pending = BTreeSet::new();
         for row in self.table.rows() {
-            assert!(row.mode.is_some() || !row.pending.is_empty(), "a row of nothing");
+            assert!(row.mode.is_some() || !row.pending.is_empty(), "a row for an unused lock");
             owners.extend(row.owners.iter().map(|job| (row.name.clone(), *job, row.mode)));
             pending.extend(row.pending.iter().flat_map(|(mode, jobs)| {
                 jobs.iter().map(|job| (row.name.clone(), *job, *mode)).collect::<Vec<_>>()
@@ -230,32 +232,36 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
     let after = &pair.reference;
     for effect in effects {
         let LockEffect::Granted { job, held, .. } = effect else { continue };
-        let own = match event {
-            LockEvent::Acquire { job: asks, priority, .. } if asks == job => {
+        let own_rank = match event {
+            LockEvent::Acquire { job: requester, priority, .. } if requester == job => {
                 Some((*priority, *job))
             }
-            LockEvent::ChangePriority { job: asks, priority } if asks == job => {
+            LockEvent::ChangePriority { job: requester, priority } if requester == job => {
                 Some((*priority, *job))
             }
             _ => before.rank(*job),
         };
-        let had = before.held(*job);
-        let new = held.iter().filter(|(name, mode)| had.get(name) < Some(mode));
-        for (name, mode) in new {
-            for passed in after.waiting().intersection(&before.waiting()) {
-                let wants = after.wants(*passed);
-                let stood = wants.iter().any(|want| in_the_way((&want.0, want.1), (name, *mode)));
-                if !stood || before.holders(*passed).contains(job) {
+        let held_before = before.held(*job);
+        let acquired = held.iter().filter(|(name, mode)| held_before.get(name) < Some(mode));
+        for (name, mode) in acquired {
+            for overtaken in after.waiting().intersection(&before.waiting()) {
+                let wants = after.wants(*overtaken);
+                let conflicts =
+                    wants.iter().any(|want| in_the_way((&want.0, want.1), (name, *mode)));
+                if !conflicts || before.holders(*overtaken).contains(job) {
                     continue;
                 }
-                let rank = after.rank(*passed);
-                let behalf = |state: &Reference| {
+                let rank = after.rank(*overtaken);
+                let inherits = |state: &Reference| {
                     let waiting = state.waiting().into_iter();
                     let mut urgent = waiting.filter(|other| state.rank(*other) <= rank);
                     urgent.any(|other| state.waits_for(other, *job))
                 };
-                let may = own.is_some_and(|own| Some(own) < rank);
-                assert!(may || behalf(before) || behalf(after), "{job} passed {passed}: {event:?}");
+                let outranks = own_rank.is_some_and(|own_rank| Some(own_rank) < rank);
+                assert!(
+                    outranks || inherits(before) || inherits(after),
+                    "{job} passed {overtaken}: {event:?}"
+                );
             }
         }
     }
@@ -264,13 +270,13 @@ fn check_overtaking(before: &Reference, pair: &Pair, event: &LockEvent, effects:
 /// Checks that requests are atomic: a job's locks change only through a grant or its own event.
 fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[LockEffect]) {
     for job in (1..=JOBS).map(JobId) {
-        let was = before.held(job);
-        let is = pair.held(job);
+        let held_before = before.held(job);
+        let held_after = pair.held(job);
         let granted = effects.iter().rev().find_map(|effect| match effect {
-            LockEffect::Granted { job: to, held, .. } if *to == job => Some(held.clone()),
+            LockEffect::Granted { job: grantee, held, .. } if *grantee == job => Some(held.clone()),
             _ => None,
         });
-        let asked = match event {
+        let sender = match event {
             LockEvent::Acquire { job, attempt, .. }
             | LockEvent::AcquireFree { job, attempt, .. }
             | LockEvent::Restore { job, attempt, .. } => Some((*job, Some(*attempt))),
@@ -278,13 +284,13 @@ fn check_whole(before: &Reference, pair: &Pair, event: &LockEvent, effects: &[Lo
             LockEvent::ChangePriority { .. } => None,
         };
         match granted {
-            Some(held) => assert_eq!(held.into_iter().collect::<Held>(), is),
+            Some(held) => assert_eq!(held.into_iter().collect::<Held>(), held_after),
             // The job dropped its own locks through a release, a restore or a newer attempt.
-            None if asked.is_some_and(|(of, attempt)| {
+            None if sender.is_some_and(|(sender_job, attempt)| {
                 let newer = attempt.is_none_or(|attempt| attempt > before.attempt(job));
-                of == job && (newer || matches!(event, LockEvent::Restore { .. }))
+                sender_job == job && (newer || matches!(event, LockEvent::Restore { .. }))
             }) => {}
-            None => assert_eq!(was, is, "{job} has something else after {event:?}"),
+            None => assert_eq!(held_before, held_after, "{job} has something else after {event:?}"),
         }
     }
 }
@@ -312,7 +318,7 @@ proptest! {
 
     // covers: L16 L24 L73
     #[test]
-    fn everybody_is_served_when_those_who_can_go_on_end(events in any_events()) {
+    fn every_waiter_is_granted_once_running_jobs_end(events in any_events()) {
         let mut pair = Pair::default();
         for event in &events {
             pair.step(event);
@@ -320,8 +326,8 @@ proptest! {
         // Each round ends all running jobs, which must unblock at least one waiter.
         for _ in 0..=JOBS {
             let waiting = pair.reference.waiting();
-            let able: BTreeSet<JobId> = pair.reference.jobs().collect();
-            for job in able.difference(&waiting).copied() {
+            let jobs: BTreeSet<JobId> = pair.reference.jobs().collect();
+            for job in jobs.difference(&waiting).copied() {
                 pair.step(&LockEvent::Release { job });
             }
             let later = pair.reference.waiting();
@@ -332,7 +338,7 @@ proptest! {
 
     // covers: L22
     #[test]
-    fn a_new_leader_that_restores_and_hears_everybody_again_serves_everybody(
+    fn a_new_leader_accepts_restored_locks_and_repeated_requests(
         events in any_events(),
     ) {
         let mut old = Pair::default();
@@ -352,10 +358,11 @@ proptest! {
             let changes = changes.map(|(name, mode)| (name, LockChange::Hold(mode))).collect();
             let priority = old.reference.rank(job).expect("it waits").0;
             let attempt = old.reference.attempt(job);
-            let said = new.step(&LockEvent::Acquire { job, attempt, priority, changes });
-            // Whoever was only behind others in the queue may now have come before them.
-            let granted = said.iter().all(|effect| !matches!(effect, LockEffect::Refused { .. }));
-            prop_assert!(granted, "the order of requests makes none of them illegal: {said:?}");
+            let effects = new.step(&LockEvent::Acquire { job, attempt, priority, changes });
+            // A job that was blocked only by other waiters may now be granted ahead of them.
+            let granted =
+                effects.iter().all(|effect| !matches!(effect, LockEffect::Refused { .. }));
+            prop_assert!(granted, "reordering requests makes none of them invalid: {effects:?}");
             prop_assert!(old.reference.holders(job).is_empty() || new.table.is_waiting(job));
         }
         new.check_exclusion();

@@ -42,14 +42,14 @@ pub(super) struct Reference {
     jobs: BTreeMap<JobId, Job>,
 }
 
-pub(super) fn in_the_way(one: (&LockName, LockMode), other: (&LockName, LockMode)) -> bool {
+pub(super) fn in_the_way(left: (&LockName, LockMode), right: (&LockName, LockMode)) -> bool {
     let config = lock("cluster/config");
-    let set_and_member = one.0.level == other.0.level
-        && (one.0.member == LockMember::Set) != (other.0.member == LockMember::Set)
-        && *one.0 != config
-        && *other.0 != config;
-    let both_shared = one.1 == LockMode::Shared && other.1 == LockMode::Shared;
-    (one.0 == other.0 || set_and_member) && !both_shared
+    let set_and_member = left.0.level == right.0.level
+        && (left.0.member == LockMember::Set) != (right.0.member == LockMember::Set)
+        && *left.0 != config
+        && *right.0 != config;
+    let both_shared = left.1 == LockMode::Shared && right.1 == LockMode::Shared;
+    (left.0 == right.0 || set_and_member) && !both_shared
 }
 
 fn position(name: &LockName) -> (bool, &LockName) {
@@ -58,8 +58,9 @@ fn position(name: &LockName) -> (bool, &LockName) {
 
 fn covered(name: &LockName, mode: LockMode, held: &Held) -> bool {
     let set = LockName::set(name.level);
-    let by_set = *name != lock("cluster/config") && held.get(&set).is_some_and(|has| *has >= mode);
-    by_set && *name != set || held.get(name).is_some_and(|has| *has >= mode)
+    let by_set = *name != lock("cluster/config")
+        && held.get(&set).is_some_and(|held_mode| *held_mode >= mode);
+    by_set && *name != set || held.get(name).is_some_and(|held_mode| *held_mode >= mode)
 }
 
 impl Job {
@@ -80,7 +81,7 @@ impl Job {
             return Some("NamedTwice");
         }
         let mut sorted = changes.to_vec();
-        sorted.sort_by(|(one, _), (other, _)| one.cmp(other));
+        sorted.sort_by(|(left, _), (right, _)| left.cmp(right));
         let probe = Self { pending: Some((0, sorted)), ..self.clone() };
         probe.wants().iter().find_map(|(name, mode)| {
             let higher = |held: &&LockName| position(held) > position(name);
@@ -154,8 +155,8 @@ impl Reference {
 
     /// Returns the best rank among the job and all jobs that wait for it.
     pub(super) fn urgency(&self, job: JobId) -> Option<Rank> {
-        let heard = self.waiting().into_iter().filter(|other| self.waits_for(*other, job));
-        heard
+        let waiters = self.waiting().into_iter().filter(|other| self.waits_for(*other, job));
+        waiters
             .chain([job])
             .filter_map(|other| self.rank(other))
             .min()
@@ -165,15 +166,15 @@ impl Reference {
     /// Returns the conflicting waiters that are ahead of the job in the queue.
     pub(super) fn ahead(&self, job: JobId) -> BTreeSet<JobId> {
         let wants = self.wants(job);
-        let urgency = self.urgency(job);
-        let in_way = |other: &JobId| {
+        let rank = self.urgency(job);
+        let blocks = |other: &JobId| {
             let others = self.wants(*other);
-            self.urgency(*other) < urgency
+            self.urgency(*other) < rank
                 && wants.iter().any(|want| {
-                    others.iter().any(|has| in_the_way((&want.0, want.1), (&has.0, has.1)))
+                    others.iter().any(|theirs| in_the_way((&want.0, want.1), (&theirs.0, theirs.1)))
                 })
         };
-        self.waiting().into_iter().filter(|other| *other != job).filter(in_way).collect()
+        self.waiting().into_iter().filter(|other| *other != job).filter(blocks).collect()
     }
 
     pub(super) fn step(&mut self, event: LockEvent) -> Vec<Said> {
@@ -223,7 +224,7 @@ impl Reference {
                 };
             }
             let held = job.held.clone().into_iter().collect();
-            out.retain(|said| *said != Said::Waiting(id));
+            out.retain(|effect| *effect != Said::Waiting(id));
             out.push(Said::Granted(id, job.attempt, held));
         }
     }
@@ -352,7 +353,7 @@ impl Reference {
 }
 
 #[test]
-fn refusals_are_compared_by_kind() {
+fn errors_are_compared_by_kind() {
     let reason = LockRefusal::OutOfOrder { name: lock("node/a"), highest: lock("node/b") };
     let effect = LockEffect::Refused { job: JobId(1), attempt: JobAttempt(1), reason };
     let kind = Said::Refused(JobId(1), JobAttempt(1), "OutOfOrder".into());

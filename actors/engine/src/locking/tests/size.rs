@@ -26,17 +26,17 @@ fn granted(effects: &[LockEffect]) -> Vec<u64> {
 
 // covers: L10 L71
 #[test]
-fn a_set_of_a_thousand_is_granted_as_one_in_a_large_table() {
+fn a_thousand_locks_are_granted_atomically_in_a_large_table() {
     let mut table = LockTable::default();
     for job in 0..NODES / 1_000 {
         let from = job * 1_000;
-        let said = table.step(acquire(job + 1, many(from..from + 1_000, LockMode::Shared)));
-        assert_eq!(granted(&said), [job + 1]);
+        let effects = table.step(acquire(job + 1, many(from..from + 1_000, LockMode::Shared)));
+        assert_eq!(granted(&effects), [job + 1]);
     }
     let last = NODES / 1_000 + 1;
     let fresh = many(NODES..NODES + 1_000, LockMode::Exclusive);
-    let said = table.step(acquire(last, fresh));
-    assert!(matches!(&said[..], [LockEffect::Granted { held, .. }] if held.len() == 1_000));
+    let effects = table.step(acquire(last, fresh));
+    assert!(matches!(&effects[..], [LockEffect::Granted { held, .. }] if held.len() == 1_000));
     assert_eq!(table.rows().len() as u64, NODES + 1_000);
     for job in 1..=last {
         assert!(table.step(LockEvent::Release { job: JobId(job) }).is_empty());
@@ -51,8 +51,8 @@ fn a_long_queue_is_served_one_by_one_in_order() {
     let node = || many(0..1, LockMode::Exclusive);
     let jobs = 2_000;
     for job in 1..=jobs {
-        let said = table.step(acquire(job, node()));
-        assert_eq!(granted(&said).len(), usize::from(job == 1));
+        let effects = table.step(acquire(job, node()));
+        assert_eq!(granted(&effects).len(), usize::from(job == 1));
     }
     for job in 1..jobs {
         assert_eq!(granted(&table.step(LockEvent::Release { job: JobId(job) })), [job + 1]);

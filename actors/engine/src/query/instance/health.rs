@@ -16,22 +16,24 @@ use crate::state::ClusterState;
 /// Returns each disk with its problem, if any. Returns `None` if the primary node is not connected.
 pub(super) fn troubles<'a>(
     state: &'a ClusterState,
-    picture: &'a Picture,
+    observed: &'a Picture,
     instance: &'a Instance,
 ) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
-    let node = picture.node(instance.primary).filter(|node| node.connected)?;
-    let other = instance.secondary.and_then(|node| picture.node(node)).filter(|it| it.connected);
+    let primary = observed.node(instance.primary).filter(|primary| primary.connected)?;
+    let secondary =
+        instance.secondary.and_then(|node| observed.node(node)).filter(|node| node.connected);
     Some(instance.disks.iter().map(move |disk| {
-        let own = node.info.troubles.get(&disk.uuid).copied();
-        // Only the replica that notices a split brain first may give up; the other keeps waiting.
-        let theirs = other.and_then(|other| other.info.troubles.get(&disk.uuid).copied());
-        let seen = match (own, theirs) {
-            (Some(Disconnected), Some(StandAlone)) => theirs,
+        let on_primary = primary.info.troubles.get(&disk.uuid).copied();
+        // Possibly only the replica that detects a split brain goes StandAlone; its peer waits.
+        let on_secondary =
+            secondary.and_then(|secondary| secondary.info.troubles.get(&disk.uuid).copied());
+        let reported = match (on_primary, on_secondary) {
+            (Some(Disconnected), Some(StandAlone)) => on_secondary,
             // DRBD only notices a lost device when it writes to it.
             (None, Some(Failed)) => Some(PeerFailed),
-            _ => own,
+            _ => on_primary,
         };
-        (disk, with_log(state, instance, disk, seen))
+        (disk, with_log(state, instance, disk, reported))
     }))
 }
 
@@ -40,39 +42,40 @@ fn with_log(
     state: &ClusterState,
     instance: &Instance,
     disk: &Disk,
-    seen: Option<DiskTrouble>,
+    reported: Option<DiskTrouble>,
 ) -> Option<DiskTrouble> {
     if let Some(damage) = disk.damage {
         return Some(DiskTrouble::Damaged(damage));
     }
-    let Some(secondary) = instance.secondary else { return seen };
+    let Some(secondary) = instance.secondary else { return reported };
     let is_peer_stale = state.stale_replica(disk.uuid, secondary).is_some();
     let is_peer_offline = state.nodes.get(&secondary).is_some_and(|node| node.offline);
-    match (seen, state.stale_replica(disk.uuid, instance.primary)) {
+    match (reported, state.stale_replica(disk.uuid, instance.primary)) {
         (None | Some(Disconnected | PeerFailed), Some(own)) => {
             Some(DiskTrouble::Outdated { since: own.since })
         }
         (Some(Failed), _) if is_peer_stale => Some(DiskTrouble::OnlyCopyFailed),
         (None, _) if is_peer_stale || is_peer_offline => Some(Disconnected),
-        _ => seen,
+        _ => reported,
     }
 }
 
 /// Returns the running instances whose replicas are disconnected from each other although the
 /// master can reach both nodes.
 #[must_use]
-pub fn cut_off_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
-    let reports = |node| {
+pub fn cut_off_instances(state: &ClusterState, observed: &Picture) -> BTreeSet<InstanceUuid> {
+    let is_reachable = |node| {
         let is_online = state.nodes.get(&node).is_some_and(|node| !node.offline);
-        is_online && picture.node(node).is_some_and(|node| node.connected)
+        is_online && observed.node(node).is_some_and(|node| node.connected)
     };
     let is_cut_off = |instance: &&Instance| {
-        let mut all = troubles(state, picture, instance).into_iter().flatten();
+        let mut disks = troubles(state, observed, instance).into_iter().flatten();
         instance.admin_state == AdminState::Up
-            && all.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
-            && instance.nodes().all(reports)
+            && disks.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
+            && instance.nodes().all(is_reachable)
     };
-    let mirrored = state.instances.values().map(AsRef::as_ref).filter(|it| it.secondary.is_some());
+    let mirrored =
+        state.instances.values().map(AsRef::as_ref).filter(|instance| instance.secondary.is_some());
     mirrored.filter(is_cut_off).map(|instance| instance.uuid).collect()
 }
 
@@ -84,9 +87,11 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "The first problem of a disk: failed, secondary-failed, only-copy-failed, outdated, \
          disconnected, standalone, syncing, pool-full, partly-restored, partly-installed or lost; \
          otherwise ok",
-        |state, l, i| {
-            let Some(mut all) = troubles(state, l.picture, i) else { return Cell::NoData };
-            let trouble = all.find_map(|(_, trouble)| trouble);
+        |state, live, instance| {
+            let Some(mut disks) = troubles(state, live.picture, instance) else {
+                return Cell::NoData;
+            };
+            let trouble = disks.find_map(|(_, trouble)| trouble);
             text(trouble.map_or(DiskHealth::Healthy, DiskTrouble::health).as_str())
         }
     ),
@@ -95,19 +100,25 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Disk_problems",
         Other,
         "For each disk, what is wrong with it and how to repair it",
-        |state, l, i| {
-            let Some(all) = troubles(state, l.picture, i) else { return Cell::NoData };
-            list(all.map(|(disk, trouble)| json!(trouble.map(|it| it.advice(&i.name, disk)))))
+        |state, live, instance| {
+            let Some(disks) = troubles(state, live.picture, instance) else { return Cell::NoData };
+            list(disks.map(|(disk, trouble)| {
+                json!(trouble.map(|trouble| trouble.advice(&instance.name, disk)))
+            }))
         }
     ),
-    column!("snapshots", "Snapshots", Other, "Names of the snapshots, oldest first", |_, _, i| {
-        list(i.snapshots.iter().map(|snapshot| json!(snapshot.name)))
-    }),
+    column!(
+        "snapshots",
+        "Snapshots",
+        Other,
+        "Names of the snapshots, oldest first",
+        |_, _, instance| { list(instance.snapshots.iter().map(|snapshot| json!(snapshot.name))) }
+    ),
     column!(
         "snapshot.details",
         "Snapshot_details",
         Other,
         "For each snapshot its name, UUID, time, disks, state, and what the guest was doing",
-        |_, _, i| list(i.snapshots.iter().map(|snapshot| json!(snapshot)))
+        |_, _, instance| list(instance.snapshots.iter().map(|snapshot| json!(snapshot)))
     ),
 ];

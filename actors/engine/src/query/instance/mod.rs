@@ -46,11 +46,17 @@ pub(super) const COLUMNS: Columns<Instance> = Columns {
 
 /// Returns the instances that should be running but that their nodes report as down.
 #[must_use]
-pub fn down_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
+pub fn down_instances(state: &ClusterState, observed: &Picture) -> BTreeSet<InstanceUuid> {
     let jobs = BTreeMap::new();
-    let homes = Homes::default();
-    let live =
-        Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
+    let by_node = Homes::default();
+    let live = Live {
+        picture: observed,
+        jobs: &jobs,
+        archived: &[],
+        locks: &[],
+        cluster: None,
+        homes: &by_node,
+    };
     let is_down = |instance: &&Arc<Instance>| standing::is_down(state, live, instance);
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
 }
@@ -72,19 +78,25 @@ pub struct Condition<'a> {
 #[must_use]
 pub fn condition<'a>(
     state: &'a ClusterState,
-    picture: &'a Picture,
+    observed: &'a Picture,
     instance: &'a Instance,
 ) -> Condition<'a> {
     let jobs = BTreeMap::new();
-    let homes = Homes::default();
-    let live =
-        Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
-    let status = if picture.awaits(instance.primary) {
+    let by_node = Homes::default();
+    let live = Live {
+        picture: observed,
+        jobs: &jobs,
+        archived: &[],
+        locks: &[],
+        cluster: None,
+        homes: &by_node,
+    };
+    let status = if observed.awaits(instance.primary) {
         None
     } else {
         standing::status(state, live, instance)
     };
-    let troubles = health::troubles(state, picture, instance).into_iter().flatten();
+    let troubles = health::troubles(state, observed, instance).into_iter().flatten();
     Condition {
         is_down: status == Some(InstanceStatus::ErrorDown),
         is_unwanted: status == Some(InstanceStatus::ErrorUp),
@@ -99,9 +111,11 @@ pub(super) fn rows<'a>(
     from: Option<&'a TablePlace>,
 ) -> Rows<'a, Instance> {
     if names.is_empty() {
-        let all = state.instances.values().map(Arc::as_ref);
+        let instances = state.instances.values().map(Arc::as_ref);
         let rank = |instance: &'a Instance| nice_rank(instance.name.as_str());
-        return Rows::sorted(all, last_of(from).map(nice_rank), rank, |i| i.name.to_string());
+        return Rows::sorted(instances, last_of(from).map(nice_rank), rank, |instance| {
+            instance.name.to_string()
+        });
     }
     Rows::named(names, from, |(_, name)| match state.find_instance(name) {
         Ok(instance) => Ok(Row::There(instance.as_ref())),

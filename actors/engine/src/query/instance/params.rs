@@ -27,43 +27,45 @@ pub(super) fn hvparams(state: &ClusterState, instance: &Instance) -> HvParams {
 }
 
 /// Returns the parameters as a JSON object.
-fn object<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Cell {
+fn object_cell<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Cell {
     let json = |(name, value): (&str, ParamRef<'_>)| (name.to_owned(), json!(value));
     Cell::Value(Value::Object(values.into_iter().map(json).collect()))
 }
 
 /// Removes the parameters that only exist at cluster level, as in Ganeti.
-fn of_instances<'a>(
+fn without_cluster_only<'a>(
     values: Vec<(&'static str, ParamRef<'a>)>,
 ) -> Vec<(&'static str, ParamRef<'a>)> {
     values.into_iter().filter(|(name, _)| !CLUSTER_ONLY.contains(name)).collect()
 }
 
 /// Returns the backend parameters that are set on the instance itself.
-fn own_beparams(instance: &Instance) -> Cell {
-    let all = serde_json::to_value(&instance.beparams).expect("plain values are JSON");
-    Cell::Value(match all {
-        Value::Object(all) => all.into_iter().filter(|(_, value)| !value.is_null()).collect(),
+fn custom_beparams(instance: &Instance) -> Cell {
+    let params = serde_json::to_value(&instance.beparams).expect("plain values are JSON");
+    Cell::Value(match params {
+        Value::Object(params) => params.into_iter().filter(|(_, value)| !value.is_null()).collect(),
         other => unreachable!("a struct is encoded as {other}"),
     })
 }
 
 /// Returns one effective backend parameter.
-fn be(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
+fn backend_parameter(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     let filled = beparams(state, instance);
-    let mut all = BackendParams::SPECS.iter().zip(filled.values());
-    let found = all.find(|(spec, _)| spec.name == name);
+    let mut params = BackendParams::SPECS.iter().zip(filled.values());
+    let found = params.find(|(spec, _)| spec.name == name);
     found.map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }
 
 /// Returns one effective hypervisor parameter, if the instance's hypervisor has it. It is looked up
 /// directly, because merging would copy all parameters of every instance for a single column.
-fn hv(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
+fn hypervisor_parameter(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     if let Some(own) = instance.hvparams.get(name) {
         return Cell::Value(json!(own));
     }
-    let all = state.cluster.as_ref().map(|it| it.hypervisor_defaults(&instance.os));
-    let defaults = all.iter().flat_map(|it| it.values(instance.hypervisor()));
+    let cluster_defaults =
+        state.cluster.as_ref().map(|cluster| cluster.hypervisor_defaults(&instance.os));
+    let defaults =
+        cluster_defaults.iter().flat_map(|defaults| defaults.values(instance.hypervisor()));
     let mut found = defaults.filter(|(known, _)| *known == name);
     found.next().map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }
@@ -74,26 +76,31 @@ macro_rules! by_name {
      hv: $($hv:literal, $hv_title:literal, $hv_kind:ident;)*) => {
         &[
             column!("beparams", "BackendParameters", Other, "Backend parameters (merged)",
-                |s, _, i| {
-                    let filled = beparams(s, i);
-                    object(BackendParams::SPECS.iter().map(|spec| spec.name).zip(filled.values()))
+                |state, _, instance| {
+                    let filled = beparams(state, instance);
+                    let names = BackendParams::SPECS.iter().map(|spec| spec.name);
+                    object_cell(names.zip(filled.values()))
                 }),
             column!("custom_beparams", "CustomBackendParameters", Other,
-                "Custom backend parameters", |_, _, i| own_beparams(i)),
+                "Custom backend parameters", |_, _, instance| custom_beparams(instance)),
             column!("hvparams", "HypervisorParameters", Other, "Hypervisor parameters (merged)",
-                |s, _, i| object(of_instances(hvparams(s, i).values()))),
+                |state, _, instance| {
+                    object_cell(without_cluster_only(hvparams(state, instance).values()))
+                }),
             column!("custom_hvparams", "CustomHypervisorParameters", Other,
-                "Custom hypervisor parameters", |_, _, i| object(i.hvparams.values())),
+                "Custom hypervisor parameters",
+                |_, _, instance| object_cell(instance.hvparams.values())),
             column!("osparams", "OpSysParameters", Other, "Operating system parameters (merged)",
-                |_, _, i| Cell::Value(json!(i.osparams))),
+                |_, _, instance| Cell::Value(json!(instance.osparams))),
             column!("custom_osparams", "CustomOpSysParameters", Other,
-                "Custom operating system parameters", |_, _, i| Cell::Value(json!(i.osparams))),
+                "Custom operating system parameters",
+                |_, _, instance| Cell::Value(json!(instance.osparams))),
             $(column!(concat!("be/", $be), $be_title, $be_kind,
                 concat!("The \"", $be, "\" backend parameter"),
-                |s, _, i| be(s, i, $be)),)*
+                |state, _, instance| backend_parameter(state, instance, $be)),)*
             $(column!(concat!("hv/", $hv), $hv_title, $hv_kind,
                 concat!("The \"", $hv, "\" hypervisor parameter"),
-                |s, _, i| hv(s, i, $hv)),)*
+                |state, _, instance| hypervisor_parameter(state, instance, $hv)),)*
         ]
     };
 }

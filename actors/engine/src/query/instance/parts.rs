@@ -48,7 +48,7 @@ fn own_nicparams(nic: &Nic) -> Value {
     serde_json::to_value(&nic.nicparams).expect("a struct of plain values is JSON")
 }
 
-fn some(value: Option<String>) -> Cell {
+fn optional_text(value: Option<String>) -> Cell {
     value.map_or(Cell::Unavailable, text)
 }
 
@@ -61,24 +61,24 @@ fn nic_param(
     instance
         .nics
         .get(idx)
-        .map_or(Cell::Unavailable, |nic| some(value(nicparams(state, instance, nic))))
+        .map_or(Cell::Unavailable, |nic| optional_text(value(nicparams(state, instance, nic))))
 }
 
 fn mode(disk: &Disk) -> &'static str {
     disk.mode.as_str()
 }
 
-fn disk(instance: &Instance, idx: usize, value: fn(&Disk) -> Cell) -> Cell {
+fn disk_at(instance: &Instance, idx: usize, value: fn(&Disk) -> Cell) -> Cell {
     instance.disks.get(idx).map_or(Cell::Unavailable, value)
 }
 
-fn nic(instance: &Instance, idx: usize, value: fn(&Nic) -> Cell) -> Cell {
+fn nic_at(instance: &Instance, idx: usize, value: fn(&Nic) -> Cell) -> Cell {
     instance.nics.get(idx).map_or(Cell::Unavailable, value)
 }
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[
-    column!("disk_template", "Disk_template", Text, "Instance disk template", |_, _, i| {
-        text(i.disk_template.as_str())
+    column!("disk_template", "Disk_template", Text, "Instance disk template", |_, _, instance| {
+        text(instance.disk_template.as_str())
     }),
     column!(
         "disk_usage",
@@ -86,113 +86,123 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         Unit,
         "Total disk space used by instance on each of its nodes; this is not the disk size visible \
          to the instance, but the usage on the node",
-        |_, _, i| number(i.disks.iter().map(|disk| disk.size.0).sum::<u64>())
+        |_, _, instance| number(instance.disks.iter().map(|disk| disk.size.0).sum::<u64>())
     ),
-    column!("disk.count", "Disks", Number, "Number of disks", |_, _, i| count(i.disks.len())),
-    column!("disk.sizes", "Disk_sizes", Other, "List of disk sizes", |_, _, i| {
-        of_disks(i, |disk| json!(disk.size.0))
+    column!("disk.count", "Disks", Number, "Number of disks", |_, _, instance| count(
+        instance.disks.len()
+    )),
+    column!("disk.sizes", "Disk_sizes", Other, "List of disk sizes", |_, _, instance| {
+        of_disks(instance, |disk| json!(disk.size.0))
     }),
-    column!("disk.names", "Disk_names", Other, "List of disk names", |_, _, i| {
-        of_disks(i, |disk| json!(disk.name))
+    column!("disk.names", "Disk_names", Other, "List of disk names", |_, _, instance| {
+        of_disks(instance, |disk| json!(disk.name))
     }),
-    column!("disk.uuids", "Disk_UUIDs", Other, "List of disk UUIDs", |_, _, i| {
-        of_disks(i, |disk| json!(disk.uuid))
+    column!("disk.uuids", "Disk_UUIDs", Other, "List of disk UUIDs", |_, _, instance| {
+        of_disks(instance, |disk| json!(disk.uuid))
     }),
-    column!("disk.spindles", "Disk_spindles", Other, "List of disk spindles", |_, _, i| {
-        of_disks(i, |disk| json!(disk.location.spindles()))
+    column!("disk.spindles", "Disk_spindles", Other, "List of disk spindles", |_, _, instance| {
+        of_disks(instance, |disk| json!(disk.location.spindles()))
     }),
-    column!("disk.modes", "Disk_modes", Other, "List of access modes of disks", |_, _, i| {
-        of_disks(i, |disk| json!(mode(disk)))
-    }),
-    column!("disk.logical_ids", "Disk_logical_ids", Other, "Location of each disk", |_, _, i| {
-        of_disks(i, logical_id)
-    }),
-    column!("nic.count", "NICs", Number, "Number of network interfaces", |_, _, i| {
-        count(i.nics.len())
+    column!(
+        "disk.modes",
+        "Disk_modes",
+        Other,
+        "List of access modes of disks",
+        |_, _, instance| { of_disks(instance, |disk| json!(mode(disk))) }
+    ),
+    column!(
+        "disk.logical_ids",
+        "Disk_logical_ids",
+        Other,
+        "Location of each disk",
+        |_, _, instance| { of_disks(instance, logical_id) }
+    ),
+    column!("nic.count", "NICs", Number, "Number of network interfaces", |_, _, instance| {
+        count(instance.nics.len())
     }),
     column!(
         "nic.macs",
         "NIC_MACs",
         Other,
         "List containing each network interface's MAC address",
-        |_, _, i| of_nics(i, |nic| json!(nic.mac))
+        |_, _, instance| of_nics(instance, |nic| json!(nic.mac))
     ),
     column!(
         "nic.uuids",
         "NIC_UUIDs",
         Other,
         "List containing each network interface's UUID",
-        |_, _, i| of_nics(i, |nic| json!(nic.uuid))
+        |_, _, instance| of_nics(instance, |nic| json!(nic.uuid))
     ),
     column!(
         "nic.ips",
         "NIC_IPs",
         Other,
         "List containing each network interface's IP address",
-        |_, _, i| of_nics(i, |nic| json!(nic.ip))
+        |_, _, instance| of_nics(instance, |nic| json!(nic.ip))
     ),
     column!(
         "nic.names",
         "NIC_Names",
         Other,
         "List containing each network interface's name",
-        |_, _, i| of_nics(i, |nic| json!(nic.name))
+        |_, _, instance| of_nics(instance, |nic| json!(nic.name))
     ),
     column!(
         "nic.modes",
         "NIC_modes",
         Other,
         "List containing each network interface's mode",
-        |s, _, i| of_nicparams(s, i, |params| json!(params.mode))
+        |state, _, instance| of_nicparams(state, instance, |params| json!(params.mode))
     ),
     column!(
         "nic.links",
         "NIC_links",
         Other,
         "List containing each network interface's link",
-        |s, _, i| of_nicparams(s, i, |params| json!(params.link))
+        |state, _, instance| of_nicparams(state, instance, |params| json!(params.link))
     ),
     column!(
         "nic.vlans",
         "NIC_VLANs",
         Other,
         "List containing each network interface's VLAN",
-        |s, _, i| of_nicparams(s, i, |params| json!(params.vlan))
+        |state, _, instance| of_nicparams(state, instance, |params| json!(params.vlan))
     ),
     column!(
         "nic.bridges",
         "NIC_bridges",
         Other,
         "List containing each network interface's bridge",
-        |s, _, i| of_nicparams(s, i, |params| json!(bridge(params)))
+        |state, _, instance| of_nicparams(state, instance, |params| json!(bridge(params)))
     ),
     column!(
         "nic.networks",
         "NIC_networks",
         Other,
         "List containing each interface's network",
-        |_, _, i| of_nics(i, |nic| json!(nic.network))
+        |_, _, instance| of_nics(instance, |nic| json!(nic.network))
     ),
     column!(
         "nic.networks.names",
         "NIC_networks_names",
         Other,
         "List containing the name of each interface's network",
-        |s, _, i| list(i.nics.iter().map(|nic| network_name(s, nic)))
+        |state, _, instance| list(instance.nics.iter().map(|nic| network_name(state, nic)))
     ),
     column!(
         "custom_nicparams",
         "CustomNicParameters",
         Other,
         "Custom network interface parameters",
-        |_, _, i| of_nics(i, own_nicparams)
+        |_, _, instance| of_nics(instance, own_nicparams)
     ),
     column!(
         "network_port",
         "Network_port",
         Other,
         "Instance network port if available (e.g. for VNC console)",
-        |_, _, i| i.network_port.map_or(Cell::Unavailable, number)
+        |_, _, instance| instance.network_port.map_or(Cell::Unavailable, number)
     ),
 ];
 
@@ -203,54 +213,65 @@ macro_rules! by_index {
             $(
                 column!(concat!("disk.size/", $d), concat!("Disk/", $d), Unit,
                     concat!("Disk size of ", $dth, " disk"),
-                    |_, _, i| disk(i, $d, |disk| number(disk.size.0))),
+                    |_, _, instance| disk_at(instance, $d, |disk| number(disk.size.0))),
                 column!(concat!("disk.name/", $d), concat!("DiskName/", $d), Text,
                     concat!("Name of ", $dth, " disk"),
-                    |_, _, i| disk(i, $d, |disk| {
+                    |_, _, instance| disk_at(instance, $d, |disk| {
                         disk.name.as_deref().map_or(Cell::Unavailable, text)
                     })),
                 column!(concat!("disk.spindles/", $d), concat!("DiskSpindles/", $d), Number,
                     concat!("Spindles of ", $dth, " disk"),
-                    |_, _, i| disk(i, $d, |disk| {
+                    |_, _, instance| disk_at(instance, $d, |disk| {
                         disk.location.spindles().map_or(Cell::Unavailable, number)
                     })),
                 column!(concat!("disk.uuid/", $d), concat!("DiskUUID/", $d), Text,
                     concat!("UUID of ", $dth, " disk"),
-                    |_, _, i| disk(i, $d, |disk| text(disk.uuid.to_string()))),
+                    |_, _, instance| disk_at(instance, $d, |disk| text(disk.uuid.to_string()))),
             )*
             $(
                 column!(concat!("nic.mac/", $n), concat!("NicMAC/", $n), Text,
                     concat!("MAC address of ", $nth, " network interface"),
-                    |_, _, i| nic(i, $n, |nic| text(nic.mac.as_str()))),
+                    |_, _, instance| nic_at(instance, $n, |nic| text(nic.mac.as_str()))),
                 column!(concat!("nic.uuid/", $n), concat!("NicUUID/", $n), Text,
                     concat!("UUID address of ", $nth, " network interface"),
-                    |_, _, i| nic(i, $n, |nic| text(nic.uuid.to_string()))),
+                    |_, _, instance| nic_at(instance, $n, |nic| text(nic.uuid.to_string()))),
                 column!(concat!("nic.ip/", $n), concat!("NicIP/", $n), Text,
                     concat!("IP address of ", $nth, " network interface"),
-                    |_, _, i| nic(i, $n, |nic| some(nic.ip.map(|ip| ip.to_string())))),
+                    |_, _, instance| nic_at(instance, $n, |nic| {
+                        optional_text(nic.ip.map(|ip| ip.to_string()))
+                    })),
                 column!(concat!("nic.name/", $n), concat!("NicName/", $n), Text,
                     concat!("Name address of ", $nth, " network interface"),
-                    |_, _, i| nic(i, $n, |nic| some(nic.name.clone()))),
+                    |_, _, instance| nic_at(instance, $n, |nic| optional_text(nic.name.clone()))),
                 column!(concat!("nic.mode/", $n), concat!("NicMode/", $n), Text,
                     concat!("Mode of ", $nth, " network interface"),
-                    |s, _, i| nic_param(s, i, $n, |params| Some(params.mode.to_string()))),
+                    |state, _, instance| nic_param(state, instance, $n, |params| {
+                        Some(params.mode.to_string())
+                    })),
                 column!(concat!("nic.link/", $n), concat!("NicLink/", $n), Text,
                     concat!("Link of ", $nth, " network interface"),
-                    |s, _, i| nic_param(s, i, $n, |params| Some(params.link))),
+                    |state, _, instance| nic_param(state, instance, $n, |params| {
+                        Some(params.link)
+                    })),
                 column!(concat!("nic.vlan/", $n), concat!("NicVLAN/", $n), Text,
                     concat!("VLAN of ", $nth, " network interface"),
-                    |s, _, i| nic_param(s, i, $n, |params| {
+                    |state, _, instance| nic_param(state, instance, $n, |params| {
                         Some(params.vlan).filter(|vlan| !vlan.is_empty())
                     })),
                 column!(concat!("nic.bridge/", $n), concat!("NicBridge/", $n), Text,
                     concat!("Bridge of ", $nth, " network interface"),
-                    |s, _, i| nic_param(s, i, $n, bridge)),
+                    |state, _, instance| nic_param(state, instance, $n, bridge)),
                 column!(concat!("nic.network/", $n), concat!("NicNetwork/", $n), Text,
                     concat!("Network of ", $nth, " network interface"),
-                    |_, _, i| nic(i, $n, |nic| some(nic.network.map(|id| id.to_string())))),
+                    |_, _, instance| nic_at(instance, $n, |nic| {
+                        optional_text(nic.network.map(|id| id.to_string()))
+                    })),
                 column!(concat!("nic.network.name/", $n), concat!("NicNetworkName/", $n), Text,
                     concat!("Network name of ", $nth, " network interface"),
-                    |s, _, i| some(i.nics.get($n).and_then(|nic| network_name(s, nic)))),
+                    |state, _, instance| {
+                        let nic = instance.nics.get($n);
+                        optional_text(nic.and_then(|nic| network_name(state, nic)))
+                    }),
             )*
         ]
     };

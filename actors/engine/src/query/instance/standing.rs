@@ -59,49 +59,53 @@ pub(super) fn wrong_nodes(
     let is_wrong = move |guest: &GuestReport| {
         guest.state != GuestState::Shutdown && !is_leftover(guest) && !is_migrating(guest)
     };
-    let runs = move |place: &NodeUuid| {
-        live.picture.node(*place).is_some_and(|node| {
+    let runs_guest = move |node_id: &NodeUuid| {
+        live.picture.node(*node_id).is_some_and(|node| {
             let guest = node.guests.get(&instance.uuid);
             node.connected && guest.is_some_and(is_wrong)
         })
     };
-    let online = |place: &NodeUuid| !state.nodes.get(place).is_some_and(|node| node.offline);
-    let others = live.picture.places(instance.uuid).iter().filter(|p| **p != instance.primary);
-    others.copied().filter(move |place| online(place) && runs(place))
+    let is_online = |node_id: &NodeUuid| !state.nodes.get(node_id).is_some_and(|node| node.offline);
+    let others =
+        live.picture.places(instance.uuid).iter().filter(|node_id| **node_id != instance.primary);
+    others.copied().filter(move |node_id| is_online(node_id) && runs_guest(node_id))
 }
 
 /// Whether a shutdown from inside the guest is allowed. It needs `user_shutdown` on the cluster,
 /// and on the instance too if its hypervisor has that parameter.
 fn may_end(state: &ClusterState, instance: &Instance) -> bool {
     state.cluster.as_ref().is_none_or(|cluster| {
-        let own = || cluster.hvparams_of(instance);
-        cluster.settings.user_shutdown && own().get("user_shutdown") != Some(ParamRef::Flag(false))
+        let params = || cluster.hvparams_of(instance);
+        cluster.settings.user_shutdown
+            && params().get("user_shutdown") != Some(ParamRef::Flag(false))
     })
 }
 
 /// Whether the last recorded event of the current run is a shutdown from inside the guest. The
 /// node no longer reports such a guest after its daemon restarts.
 fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
-    let is_its_end = state.last_transition(instance.uuid).is_some_and(|last| {
+    let has_shut_down = state.last_transition(instance.uuid).is_some_and(|last| {
         last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
     });
-    is_its_end && may_end(state, instance)
+    has_shut_down && may_end(state, instance)
 }
 
 /// Returns the last local override of the guest, if it still applies. It stops applying once a job
 /// has started the instance again.
 fn local_act<'a>(live: Live<'a>, instance: &Instance) -> Option<(NodeUuid, &'a LocalAct)> {
-    let (place, act) = live.picture.last_local_act(instance.uuid)?;
-    let guest = live.picture.node(place).and_then(|node| node.guests.get(&instance.uuid));
-    let is_of_it = act.epoch >= instance.run_epoch;
-    (is_of_it || guest.is_some_and(|guest| guest.epoch == act.epoch)).then_some((place, act))
+    let (node_id, action) = live.picture.last_local_act(instance.uuid)?;
+    let guest = live.picture.node(node_id).and_then(|node| node.guests.get(&instance.uuid));
+    let is_current = action.epoch >= instance.run_epoch;
+    (is_current || guest.is_some_and(|guest| guest.epoch == action.epoch))
+        .then_some((node_id, action))
 }
 
 /// Whether the guest was started by a local override whose epoch has since been superseded. Such a
 /// guest is running but no longer belongs to the instance.
 fn is_passed(live: Live<'_>, instance: &Instance, guest: &GuestReport) -> bool {
-    let was_started = |act: &LocalAct| {
-        (act.instance, act.epoch, act.kind) == (instance.uuid, guest.epoch, LocalActKind::Start)
+    let was_started = |action: &LocalAct| {
+        (action.instance, action.epoch, action.kind)
+            == (instance.uuid, guest.epoch, LocalActKind::Start)
     };
     guest.epoch < instance.run_epoch
         && live.picture.local_acts(instance.primary).iter().any(was_started)
@@ -109,15 +113,16 @@ fn is_passed(live: Live<'_>, instance: &Instance, guest: &GuestReport) -> bool {
 
 /// Returns the last local override as a JSON object.
 fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    let Some((place, act)) = local_act(live, instance) else { return Cell::Unavailable };
-    let node = state.nodes.get(&place).map_or_else(|| place.to_string(), |n| n.name.to_string());
+    let Some((node_id, action)) = local_act(live, instance) else { return Cell::Unavailable };
+    let node =
+        state.nodes.get(&node_id).map_or_else(|| node_id.to_string(), |node| node.name.to_string());
     Cell::Value(json!({
         "node": node,
-        "act": act.kind,
-        "at": act.at,
-        "epoch": act.epoch,
+        "act": action.kind,
+        "at": action.at,
+        "epoch": action.epoch,
         "run_epoch": instance.run_epoch,
-        "end": act.end,
+        "end": action.end,
     }))
 }
 
@@ -184,36 +189,35 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     }
     let others: Vec<String> =
         wrong_nodes(state, live, instance).map(|node| state.name_of_node(node)).collect();
-    let here = guest(state, live, instance).ok().flatten();
-    match others.is_empty() {
-        true if here.is_some_and(|guest| guest.state == GuestState::Paused) => {
-            text("it is paused; `gnt-instance startup` resumes it")
-        }
-        true if is_down(state, live, instance) => {
-            state.restart_attempts(instance).map_or(Cell::Unavailable, text)
-        }
-        true => Cell::Unavailable,
-        false => text(format!("it runs on {}", others.join(" and "))),
+    let on_primary = guest(state, live, instance).ok().flatten();
+    if !others.is_empty() {
+        text(format!("it runs on {}", others.join(" and ")))
+    } else if on_primary.is_some_and(|guest| guest.state == GuestState::Paused) {
+        text("it is paused; `gnt-instance startup` resumes it")
+    } else if is_down(state, live, instance) {
+        state.restart_attempts(instance).map_or(Cell::Unavailable, text)
+    } else {
+        Cell::Unavailable
     }
 }
 
 /// Whether an instance should be running but its node reports it as down. This excludes an instance
 /// that a local override stopped, which stays down until it is started explicitly.
 pub(super) fn is_down(state: &ClusterState, live: Live<'_>, instance: &Instance) -> bool {
-    let ends = |report: &GuestReport| report.state.is_over();
+    let has_ended = |report: &GuestReport| report.state.is_over();
     if instance.admin_state != AdminState::Up
-        || !matches!(guest(state, live, instance), Ok(report) if report.is_none_or(ends))
+        || !matches!(guest(state, live, instance), Ok(report) if report.is_none_or(has_ended))
     {
         return false;
     }
     let was_stopped =
-        local_act(live, instance).is_some_and(|(_, act)| act.kind == LocalActKind::Stop);
+        local_act(live, instance).is_some_and(|(_, action)| action.kind == LocalActKind::Stop);
     !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
 /// Returns the guest's state transitions as JSON objects, newest first.
 fn events(state: &ClusterState, instance: &Instance) -> Cell {
-    let past = state.guests.get(&instance.uuid);
+    let history = state.guests.get(&instance.uuid);
     let event = |event: &Transition| {
         json!({
             "at": event.since,
@@ -224,7 +228,7 @@ fn events(state: &ClusterState, instance: &Instance) -> Cell {
             "signal": event.signal,
         })
     };
-    Cell::Value(past.into_iter().flat_map(|past| past.all()).map(event).collect())
+    Cell::Value(history.into_iter().flat_map(|history| history.all()).map(event).collect())
 }
 
 fn of_guest(
@@ -329,20 +333,24 @@ pub fn console_of(state: &ClusterState, instance: &Instance) -> serde_json::Valu
 }
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[
-    column!(Name: "name", "Instance", Text, "Instance name", |_, _, i| text(i.name.as_str())),
-    column!("hypervisor", "Hypervisor", Text, "Hypervisor name", |_, _, i| {
-        text(i.hypervisor().as_str())
+    column!(Name: "name", "Instance", Text, "Instance name", |_, _, instance| {
+        text(instance.name.as_str())
     }),
-    column!("os", "OS", Text, "Operating system", |_, _, i| {
-        let image = i.osparams.get("os-image").and_then(|path| path.rsplit('/').next());
-        match i.os.as_str() {
+    column!("hypervisor", "Hypervisor", Text, "Hypervisor name", |_, _, instance| {
+        text(instance.hypervisor().as_str())
+    }),
+    column!("os", "OS", Text, "Operating system", |_, _, instance| {
+        let image = instance.osparams.get("os-image").and_then(|path| path.rsplit('/').next());
+        match instance.os.as_str() {
             "" => image.map_or(Cell::Unavailable, |file| text(format!("image:{file}"))),
             os => text(os),
         }
     }),
-    column!(Name: "pnode", "Primary_node", Text, "Primary node", |s, _, i| node_name(s, i)),
-    column!("status", "Status", Text, STATUS_DOC, |s, l, i| {
-        status(s, l, i).map_or(Cell::NoData, |status| text(status.as_str()))
+    column!(Name: "pnode", "Primary_node", Text, "Primary node", |state, _, instance| {
+        node_name(state, instance)
+    }),
+    column!("status", "Status", Text, STATUS_DOC, |state, live, instance| {
+        status(state, live, instance).map_or(Cell::NoData, |status| text(status.as_str()))
     }),
     column!(
         "status.fault",
@@ -358,22 +366,30 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "What was last done to the guest on its node without the master",
         local_act_cell
     ),
-    column!("events", "Events", Other, "State changes of the guest, newest first", |s, _, i| {
-        events(s, i)
-    }),
-    column!("oper_ram", "Memory", Unit, "Actual memory usage as seen by hypervisor", |s, l, i| {
-        of_guest(s, l, i, |guest| number(guest.memory.0))
-    }),
+    column!(
+        "events",
+        "Events",
+        Other,
+        "State changes of the guest, newest first",
+        |state, _, instance| { events(state, instance) }
+    ),
+    column!(
+        "oper_ram",
+        "Memory",
+        Unit,
+        "Actual memory usage as seen by hypervisor",
+        |state, live, instance| { of_guest(state, live, instance, |guest| number(guest.memory.0)) }
+    ),
     column!(
         "oper_vcpus",
         "VCPUs",
         Number,
         "Actual number of VCPUs as seen by hypervisor",
-        |s, l, i| { of_guest(s, l, i, |guest| number(guest.vcpus)) }
+        |state, live, instance| { of_guest(state, live, instance, |guest| number(guest.vcpus)) }
     ),
-    column!("oper_state", "Running", Bool, "Actual state of instance", |s, l, i| {
-        match guest(s, l, i) {
-            Ok(report) => flag(report.is_some_and(|r| r.state != GuestState::Shutdown)),
+    column!("oper_state", "Running", Bool, "Actual state of instance", |state, live, instance| {
+        match guest(state, live, instance) {
+            Ok(report) => flag(report.is_some_and(|report| report.state != GuestState::Shutdown)),
             Err(cell) => cell,
         }
     }),
@@ -382,31 +398,39 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "LiveMigration",
         Bool,
         "Whether the guest can move to another node while it runs",
-        |s, l, i| of_guest(s, l, i, |guest| flag(migrates(s, l, i, guest)))
+        |state, live, instance| of_guest(state, live, instance, |guest| flag(migrates(
+            state, live, instance, guest
+        )))
     ),
-    column!("admin_state", "InstanceState", Text, "Desired state of instance", |_, _, i| {
-        text(i.admin_state.as_str())
+    column!("admin_state", "InstanceState", Text, "Desired state of instance", |_, _, instance| {
+        text(instance.admin_state.as_str())
     }),
     column!(
         "snodes",
         "Secondary_Nodes",
         Other,
         "Secondary nodes; usually this will just be one node",
-        |s, _, i| of_secondaries(s, i, |node| Some(node.name.to_string()))
+        |state, _, instance| of_secondaries(state, instance, |node| Some(node.name.to_string()))
     ),
-    column!("tags", "Tags", Other, "Tags", |_, _, i| list(i.tags.iter().cloned())),
-    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, i| number(i.ctime.0)),
-    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, i| number(i.mtime.0)),
+    column!("tags", "Tags", Other, "Tags", |_, _, instance| list(instance.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, instance| number(
+        instance.ctime.0
+    )),
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, instance| number(
+        instance.mtime.0
+    )),
     column!(
         "serial_no",
         "SerialNo",
         Number,
         "Instance object serial number, incremented on each modification",
-        |_, _, i| number(i.serial.0)
+        |_, _, instance| number(instance.serial.0)
     ),
-    column!("uuid", "UUID", Text, "Instance UUID", |_, _, i| text(i.uuid.to_string())),
-    column!("admin_up", "Autostart", Bool, "Desired state of instance", |_, _, i| {
-        flag(i.admin_state == AdminState::Up)
+    column!("uuid", "UUID", Text, "Instance UUID", |_, _, instance| text(
+        instance.uuid.to_string()
+    )),
+    column!("admin_up", "Autostart", Bool, "Desired state of instance", |_, _, instance| {
+        flag(instance.admin_state == AdminState::Up)
     }),
     column!(
         "admin_state_source",
@@ -416,10 +440,16 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         // A shutdown from inside the guest shows in the status and never changes the desired state.
         |_, _, _| text("admin")
     ),
-    column!("disks_active", "DisksActive", Bool, "Desired state of instance disks", |_, _, i| {
-        // They are active from the start of the guest to its end.
-        flag(i.admin_state == AdminState::Up)
-    }),
+    column!(
+        "disks_active",
+        "DisksActive",
+        Bool,
+        "Desired state of instance disks",
+        |_, _, instance| {
+            // The disks are active from the start of the guest until it stops.
+            flag(instance.admin_state == AdminState::Up)
+        }
+    ),
     column!(
         "forthcoming",
         "Forthcoming",
@@ -427,29 +457,33 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "whether the Instance is forthcoming",
         |_, _, _| { flag(false) }
     ),
-    column!("pnode.group", "PrimaryNodeGroup", Text, "Primary node's group", |s, _, i| {
-        group(s, i, |group| group.name.to_string())
-    }),
+    column!(
+        "pnode.group",
+        "PrimaryNodeGroup",
+        Text,
+        "Primary node's group",
+        |state, _, instance| { group(state, instance, |group| group.name.to_string()) }
+    ),
     column!(
         "pnode.group.uuid",
         "PrimaryNodeGroupUUID",
         Text,
         "Primary node's group UUID",
-        |s, _, i| group(s, i, |group| group.uuid.to_string())
+        |state, _, instance| group(state, instance, |group| group.uuid.to_string())
     ),
     column!(
         "snodes.group",
         "SecondaryNodesGroups",
         Other,
         "Node groups of secondary nodes",
-        |s, _, i| of_secondary_groups(s, i, |group| group.name.to_string())
+        |state, _, instance| of_secondary_groups(state, instance, |group| group.name.to_string())
     ),
     column!(
         "snodes.group.uuid",
         "SecondaryNodesGroupsUUID",
         Other,
         "Node group UUIDs of secondary nodes",
-        |s, _, i| of_secondary_groups(s, i, |group| group.uuid.to_string())
+        |state, _, instance| of_secondary_groups(state, instance, |group| group.uuid.to_string())
     ),
     column!("console", "Console", Other, "Instance console information", console),
 ];

@@ -28,8 +28,8 @@ fn is_one_of_many(name: &str) -> bool {
 }
 
 /// Compares all columns of one row with `expected`. An unexpected column fails the test.
-fn check(view: &View, resource: Resource, name: &str, expected: &Value) {
-    let table = view.table(resource, &[], &[name]);
+fn check(fixture: &View, resource: Resource, name: &str, expected: &Value) {
+    let table = fixture.table(resource, &[], &[name]);
     let values = table.fields.iter().zip(&table.rows[0]).map(|(field, cell)| {
         let value = match cell {
             Cell::Value(value) => value.clone(),
@@ -54,14 +54,14 @@ fn both(mut first: Value, second: Value) -> Value {
 }
 
 fn with_instance() -> View {
-    let mut view = View::new();
+    let mut fixture = View::new();
     let mut instance = instance(1);
     instance.os = "debian".into();
     instance.tags = vec!["web".into()];
     instance.beparams.maxmem = Some(512);
-    view.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance))]);
-    view.reports(node_id(1), vec![guest(1, GuestState::Running)]);
-    view
+    fixture.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance))]);
+    fixture.reports(node_id(1), vec![guest(1, GuestState::Running)]);
+    fixture
 }
 
 // covers: C206
@@ -116,7 +116,7 @@ fn columns_of_an_instance() {
     expected["events"] = json!([]);
     expected["live_migration"] = json!(false);
     // The instance has no NICs, so all lists of NIC values are empty.
-    for of_all_interfaces in [
+    for nic_field in [
         "nic.ips",
         "nic.names",
         "nic.modes",
@@ -127,7 +127,7 @@ fn columns_of_an_instance() {
         "nic.networks.names",
         "custom_nicparams",
     ] {
-        expected[of_all_interfaces] = json!([]);
+        expected[nic_field] = json!([]);
     }
     let more = json!({
         "admin_state_source": "admin", "forthcoming": false,
@@ -137,8 +137,8 @@ fn columns_of_an_instance() {
     check(&with_instance(), Resource::Instance, "web1", &both(expected, more));
 }
 
-fn values(view: &View, fields: &[&str]) -> Vec<Cell> {
-    view.table(Resource::Instance, fields, &["web1"]).rows.remove(0)
+fn values(fixture: &View, fields: &[&str]) -> Vec<Cell> {
+    fixture.table(Resource::Instance, fields, &["web1"]).rows.remove(0)
 }
 
 // covers: X50
@@ -158,7 +158,7 @@ fn single_disks_and_parameters_have_columns() {
 
 // covers: X50
 #[test]
-fn a_second_name_has_the_title_of_the_first() {
+fn an_alias_has_the_title_of_its_column() {
     let table = with_instance().table(Resource::Instance, &["be/memory", "sda_size"], &["web1"]);
     let defs = table.fields.iter().map(|def| (def.name.as_str(), def.title.as_str()));
     assert!(defs.eq([("be/memory", "ConfigMaxMem"), ("sda_size", "Disk/0")]));
@@ -167,16 +167,19 @@ fn a_second_name_has_the_title_of_the_first() {
 
 // covers: C68 C86 C112
 #[test]
-fn fields_can_be_asked_for_without_rows() {
+fn field_definitions_can_be_listed_without_rows() {
     let names = ["name", "nmae"].map(str::to_owned);
     let Fields { fields: defs, unknown_fields } = fields(Resource::Instance, &names).expect("two");
     let docs: Vec<&str> = defs.iter().map(|def| def.doc.as_str()).collect();
     assert_eq!(docs, ["Instance name", "Unknown field 'nmae'"]);
     assert_eq!(unknown_fields, ["nmae"]);
-    let all = fields(Resource::Instance, &[]).expect("all").fields;
-    let at = |name: &str| all.iter().position(|def| def.name == name).expect("a field");
-    assert!(at("disk.size/2") < at("disk.size/10") && at("admin_state") < at("uuid"));
-    assert!(at("be/maxmem") + 1 == at("be/memory"));
+    let all_defs = fields(Resource::Instance, &[]).expect("all").fields;
+    let index_of = |name: &str| all_defs.iter().position(|def| def.name == name).expect("a field");
+    assert!(
+        index_of("disk.size/2") < index_of("disk.size/10")
+            && index_of("admin_state") < index_of("uuid")
+    );
+    assert!(index_of("be/maxmem") + 1 == index_of("be/memory"));
 }
 
 // covers: C206
@@ -231,9 +234,9 @@ fn columns_of_a_node() {
 }
 
 fn with_job() -> (View, JobId) {
-    let mut view = View::new();
-    view.log.now = Timestamp(2_000);
-    let job = view.log.submit(new_job(2));
+    let mut fixture = View::new();
+    fixture.log.now = Timestamp(2_000);
+    let job = fixture.log.submit(new_job(2));
     let at = Timestamp(9);
     let kind = LogKind::Message;
     let line = JobFact::log(0, at, kind, "said".into());
@@ -243,21 +246,21 @@ fn with_job() -> (View, JobId) {
         result: Some(json!(["node1"])),
         fault: None,
     };
-    view.log.job(job, vec![began(0), line, end]);
-    (view, job)
+    fixture.log.job(job, vec![began(0), line, end]);
+    (fixture, job)
 }
 
 // covers: C206 Q22 Q23
 #[test]
 fn columns_of_a_job() {
-    let (mut view, job) = with_job();
+    let (mut fixture, job) = with_job();
     let end = JobFact::OpEnded {
         op_idx: 1,
         status: JobStatus::Error,
         result: None,
         fault: Some(Fault::new(FaultCode::WrongState, "no")),
     };
-    view.log.job(job, vec![end]);
+    fixture.log.job(job, vec![end]);
     let input = |index: u32| {
         json!({
             "OP_ID": "OP_TEST_DELAY",
@@ -293,14 +296,14 @@ fn columns_of_a_job() {
         "opend": [[0, 2_001], [0, 2_002]],
         "oppriority": [0, 0],
     });
-    check(&view, Resource::Job, "1", &expected);
+    check(&fixture, Resource::Job, "1", &expected);
 }
 
 // covers: L23
 #[test]
 fn columns_of_a_lock() {
-    let mut view = View::new();
-    view.locks = vec![LockRow {
+    let mut fixture = View::new();
+    fixture.locks = vec![LockRow {
         name: LockName::node(node_id(1)),
         mode: Some(LockMode::Shared),
         owners: vec![JobId(1), JobId(2)],
@@ -316,18 +319,18 @@ fn columns_of_a_lock() {
         "owner": ["1", "2"],
         "pending": [["exclusive", ["3", "4"]], ["shared", ["5"]]],
     });
-    check(&view, Resource::Lock, &name, &expected);
+    check(&fixture, Resource::Lock, &name, &expected);
 }
 
 // covers: X61
 #[test]
 fn every_column_of_the_cluster() {
-    let mut view = View::new();
-    let cluster = view.log.state.cluster.as_deref().expect("a cluster").clone();
+    let mut fixture = View::new();
+    let cluster = fixture.log.state.cluster.as_deref().expect("a cluster").clone();
     let name = cluster.name.to_string();
     let ctime = cluster.ctime.0;
     let mtime = cluster.mtime.0;
-    view.cluster = Some(ClusterInfo {
+    fixture.cluster = Some(ClusterInfo {
         cluster,
         master: node(1),
         groups: Vec::new(),
@@ -360,16 +363,16 @@ fn every_column_of_the_cluster() {
         "volume_group_name": null,
         "watcher_pause": "(unavail)",
     });
-    check(&view, Resource::Cluster, &name, &expected);
+    check(&fixture, Resource::Cluster, &name, &expected);
 }
 
 #[test]
 fn a_lock_that_is_only_waited_for_has_no_owner() {
-    let mut view = View::new();
+    let mut fixture = View::new();
     let name = LockName::bgl();
     let mode = None;
-    view.locks = vec![LockRow { name, mode, owners: Vec::new(), pending: Vec::new() }];
-    let table = view.table(Resource::Lock, &["mode", "owner", "pending"], &[]);
+    fixture.locks = vec![LockRow { name, mode, owners: Vec::new(), pending: Vec::new() }];
+    let table = fixture.table(Resource::Lock, &["mode", "owner", "pending"], &[]);
     let cells = [json!(null), json!([]), json!([])].map(Cell::Value);
     assert_eq!(table.rows, [cells]);
 }
@@ -377,45 +380,44 @@ fn a_lock_that_is_only_waited_for_has_no_owner() {
 // covers: C85
 #[test]
 fn a_job_that_does_not_exist_has_a_row_with_its_number() {
-    let (view, job) = with_job();
-    let table = view.table(Resource::Job, &["status", "id", "nope"], &["99", &job.to_string()]);
+    let (fixture, job) = with_job();
+    let table = fixture.table(Resource::Job, &["status", "id", "nope"], &["99", &job.to_string()]);
     assert_eq!(table.rows[0], [Cell::Unavailable, Cell::Value(json!(99)), Cell::Unknown]);
     assert_eq!(table.rows[1][1], Cell::Value(json!(job.0)));
 }
 
 #[test]
 fn an_instance_without_os_has_none() {
-    let mut view = View::new();
-    view.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
-    assert_eq!(view.cell(Resource::Instance, "os", "web1"), Cell::Unavailable);
+    let mut fixture = View::new();
+    fixture.log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
+    assert_eq!(fixture.cell(Resource::Instance, "os", "web1"), Cell::Unavailable);
 }
 
 #[test]
-fn a_job_that_waits_shows_it_and_one_that_has_ended_shows_its_end() {
-    let (mut view, job) = with_job();
-    let status = |view: &View| view.cell(Resource::Job, "status", "1");
-    assert_eq!(status(&view), Cell::Value("queued".into()));
-    assert_eq!(view.cell(Resource::Job, "end_ts", "1"), Cell::Unavailable);
-    view.jobs.insert(job, JobStatus::Waiting);
-    assert_eq!(status(&view), Cell::Value("waiting".into()));
-    view.log.apply(view.log.cancel_command(job));
+fn a_job_shows_its_in_memory_status_until_it_ends() {
+    let (mut fixture, job) = with_job();
+    let status = |fixture: &View| fixture.cell(Resource::Job, "status", "1");
+    assert_eq!(status(&fixture), Cell::Value("queued".into()));
+    assert_eq!(fixture.cell(Resource::Job, "end_ts", "1"), Cell::Unavailable);
+    fixture.jobs.insert(job, JobStatus::Waiting);
+    assert_eq!(status(&fixture), Cell::Value("waiting".into()));
+    fixture.log.apply(fixture.log.cancel_command(job));
     let fault = Some(Fault::new(FaultCode::Canceled, "canceled"));
-    let status_of = JobStatus::Canceled;
-    let end = JobFact::OpEnded { op_idx: 1, status: status_of, result: None, fault };
-    view.log.job(job, vec![end]);
-    assert_eq!(status(&view), Cell::Value("canceled".into()), "what the leader knew is old");
+    let end = JobFact::OpEnded { op_idx: 1, status: JobStatus::Canceled, result: None, fault };
+    fixture.log.job(job, vec![end]);
+    assert_eq!(status(&fixture), Cell::Value("canceled".into()), "the in-memory status is stale");
 }
 
 #[test]
 fn roles_of_nodes_are_ganetis_letters() {
-    let mut view = View::new();
+    let mut fixture = View::new();
     let add = |node| ConfigDelta::NodeAdd(Box::new(node));
-    view.log.config(vec![
+    fixture.log.config(vec![
         add(Node { master_candidate: true, drained: true, ..node(4) }),
         add(Node { drained: true, offline: true, ..node(5) }),
         add(Node { offline: true, ..node(6) }),
     ]);
-    let table = view.table(Resource::Node, &["role"], &[]);
+    let table = fixture.table(Resource::Node, &["role"], &[]);
     let roles: Vec<Cell> = table.rows.into_iter().flatten().collect();
     let expected = ["M", "R", "R", "C", "D", "O"].map(|role| Cell::Value(role.into()));
     assert_eq!(roles, expected);
@@ -423,28 +425,28 @@ fn roles_of_nodes_are_ganetis_letters() {
 
 // covers: C207
 #[test]
-fn what_an_offline_or_silent_node_would_have_to_say_is_not_known() {
-    let mut view = View::new();
+fn live_fields_of_offline_or_disconnected_nodes_have_no_value() {
+    let mut fixture = View::new();
     let offline = Node { offline: true, ..node(4) };
-    view.log.config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
+    fixture.log.config(vec![ConfigDelta::NodeAdd(Box::new(offline))]);
     let live = ["dtotal", "dfree", "mtotal", "mnode", "mfree", "ctotal", "bootid"];
     for node in [2, 3, 4] {
-        view.reports(node_id(node), Vec::new());
+        fixture.reports(node_id(node), Vec::new());
     }
-    view.picture.disconnected(node_id(3));
-    let table = view.table(Resource::Node, &live, &["node1", "node3", "node4"]);
-    assert_eq!(table.rows[0], vec![Cell::NoData; live.len()], "never said anything");
-    assert_eq!(table.rows[1], vec![Cell::NoData; live.len()], "went away");
+    fixture.picture.disconnected(node_id(3));
+    let table = fixture.table(Resource::Node, &live, &["node1", "node3", "node4"]);
+    assert_eq!(table.rows[0], vec![Cell::NoData; live.len()], "never reported");
+    assert_eq!(table.rows[1], vec![Cell::NoData; live.len()], "disconnected");
     assert_eq!(table.rows[2], vec![Cell::Offline; live.len()]);
-    let known = view.table(Resource::Node, &live, &["node2"]);
+    let known = fixture.table(Resource::Node, &live, &["node2"]);
     assert!(known.rows[0].iter().all(|cell| matches!(cell, Cell::Value(_))));
 }
 
 // covers: C207
 #[test]
-fn a_field_that_does_not_exist_is_said_and_its_cells_are_unknown() {
-    let view = with_instance();
-    let table = view.table(Resource::Instance, &["name", "nmae", "uuid"], &[]);
+fn an_unknown_field_is_reported_and_has_unknown_cells() {
+    let fixture = with_instance();
+    let table = fixture.table(Resource::Instance, &["name", "nmae", "uuid"], &[]);
     assert_eq!(table.unknown_fields, ["nmae"]);
     assert_eq!(table.fields[1].name, "nmae");
     assert_eq!(table.fields[1].kind, FieldKind::Other);
@@ -454,8 +456,8 @@ fn a_field_that_does_not_exist_is_said_and_its_cells_are_unknown() {
 
 #[test]
 fn columns_come_in_the_order_asked_for() {
-    let view = with_instance();
-    let table = view.table(Resource::Instance, &["uuid", "name", "name"], &[]);
+    let fixture = with_instance();
+    let table = fixture.table(Resource::Instance, &["uuid", "name", "name"], &[]);
     let names: Vec<&str> = table.fields.iter().map(|field| field.name.as_str()).collect();
     assert_eq!(names, ["uuid", "name", "name"]);
     assert_eq!(table.rows[0][1], table.rows[0][2]);
@@ -463,7 +465,7 @@ fn columns_come_in_the_order_asked_for() {
 
 #[test]
 fn a_name_that_does_not_exist_is_refused() {
-    let view = with_instance();
+    let fixture = with_instance();
     for (resource, text) in [
         (Resource::Instance, "Instance name nope not found"),
         (Resource::Node, "Node name nope not found"),
@@ -471,39 +473,39 @@ fn a_name_that_does_not_exist_is_refused() {
         (Resource::Lock, "lock nope does not exist"),
         (Resource::Cluster, "cluster nope does not exist"),
     ] {
-        let fault = view.ask(resource, &[], &["nope"]).expect_err("there is none");
+        let fault = fixture.ask(resource, &[], &["nope"]).expect_err("there is none");
         assert_eq!((fault.code, fault.message.as_str()), (FaultCode::UnknownEntity, text));
     }
 }
 
 #[test]
 fn objects_are_found_by_name_in_any_case_and_by_id() {
-    let view = with_instance();
+    let fixture = with_instance();
     let name = Cell::Value("web1".into());
-    assert_eq!(view.cell(Resource::Instance, "name", "WEB1"), name);
-    assert_eq!(view.cell(Resource::Instance, "name", &instance_id(1).to_string()), name);
+    assert_eq!(fixture.cell(Resource::Instance, "name", "WEB1"), name);
+    assert_eq!(fixture.cell(Resource::Instance, "name", &instance_id(1).to_string()), name);
     let name = Cell::Value("node2".into());
-    assert_eq!(view.cell(Resource::Node, "name", &node_id(2).to_string()), name);
+    assert_eq!(fixture.cell(Resource::Node, "name", &node_id(2).to_string()), name);
 }
 
 #[test]
-fn rows_come_in_the_order_of_numbers_in_names_or_as_asked_for() {
-    let mut view = View::new();
+fn rows_are_in_natural_order_or_in_the_requested_order() {
+    let mut fixture = View::new();
     let add = |number| ConfigDelta::InstanceAdd(Box::new(instance(number)));
-    view.log.config([10, 2, 1].map(add).to_vec());
-    let names = |asked: &[&str]| {
-        let table = view.table(Resource::Instance, &["name"], asked);
+    fixture.log.config([10, 2, 1].map(add).to_vec());
+    let names = |requested: &[&str]| {
+        let table = fixture.table(Resource::Instance, &["name"], requested);
         table.rows.into_iter().flatten().collect::<Vec<_>>()
     };
     let cells = |names: [&str; 3]| names.map(|name| Cell::Value(name.into()));
     assert_eq!(names(&[]), cells(["web1", "web2", "web10"]));
     assert_eq!(names(&["web2", "web10", "web1"]), cells(["web2", "web10", "web1"]));
-    let nodes = view.table(Resource::Node, &["pinst_list"], &["node1"]);
+    let nodes = fixture.table(Resource::Node, &["pinst_list"], &["node1"]);
     assert_eq!(nodes.rows[0][0], Cell::Value(json!(["web1", "web2", "web10"])));
 }
 
 #[test]
-fn columns_have_names_of_their_own_titles_and_words() {
+fn every_column_has_a_unique_name_a_title_and_a_description() {
     for resource in Resource::ALL {
         let Fields { fields: defs, unknown_fields } = fields(resource, &[]).expect("all");
         assert!(unknown_fields.is_empty());

@@ -23,8 +23,8 @@ fn check(filter: &Filter, row: &Row) -> Result<bool, ()> {
         let (column, kind, compare) = FIELDS.into_iter().find(|(field, ..)| *field == name)?;
         Some(FilterField { column, kind, compare })
     };
-    let check = FilterCheck::new(filter, &find).map_err(drop)?;
-    check.wants(&|column| row[*column].clone()).map_err(drop)
+    let compiled = FilterCheck::new(filter, &find).map_err(drop)?;
+    compiled.wants(&|column| row[*column].clone()).map_err(drop)
 }
 
 /// The reference implementation: it evaluates the JSON form directly, without type-checking first.
@@ -60,35 +60,36 @@ fn naive(filter: &Value, row: &Row) -> Result<bool, ()> {
     if operator == "?" {
         return value.as_bool().ok_or(());
     }
-    let with = &parts[2];
+    let operand = &parts[2];
     match operator {
         "=~" => {
-            let pattern = Pattern::new(with.as_str().ok_or(())?).map_err(drop)?;
+            let pattern = Pattern::new(operand.as_str().ok_or(())?).map_err(drop)?;
             return value.as_str().map(|text| pattern.is_in(text)).ok_or(());
         }
-        "=[]" => return value.as_array().map(|items| items.contains(with)).ok_or(()),
+        "=[]" => return value.as_array().map(|items| items.contains(operand)).ok_or(()),
         _ => {}
     }
     let value = if field == "start" { &value[0] } else { value };
-    let is_prefix = |a: &str, b: &str| a == b || a.starts_with(&format!("{b}."));
-    match (value, with) {
-        (Value::String(a), Value::String(b)) => Ok(match operator {
-            "==" if field == "name" => is_prefix(a, b),
-            "==" => a == b,
-            "<" => a < b,
-            "<=" => a <= b,
-            ">" => a > b,
-            _ => a >= b,
+    let is_prefix =
+        |name: &str, prefix: &str| name == prefix || name.starts_with(&format!("{prefix}."));
+    match (value, operand) {
+        (Value::String(left), Value::String(right)) => Ok(match operator {
+            "==" if field == "name" => is_prefix(left, right),
+            "==" => left == right,
+            "<" => left < right,
+            "<=" => left <= right,
+            ">" => left > right,
+            _ => left >= right,
         }),
-        (Value::Number(a), Value::Number(b)) => {
-            let a = a.as_i64().ok_or(())?;
-            let b = b.as_i64().ok_or(())?;
+        (Value::Number(left), Value::Number(right)) => {
+            let left = left.as_i64().ok_or(())?;
+            let right = right.as_i64().ok_or(())?;
             Ok(match operator {
-                "==" => a == b,
-                "<" => a < b,
-                "<=" => a <= b,
-                ">" => a > b,
-                _ => a >= b,
+                "==" => left == right,
+                "<" => left < right,
+                "<=" => left <= right,
+                ">" => left > right,
+                _ => left >= right,
             })
         }
         _ => Err(()),
@@ -149,19 +150,19 @@ fn filters() -> impl Strategy<Value = Filter> {
 proptest! {
     // covers: C211 C212
     #[test]
-    fn filters_mean_what_the_rules_say(filter in filters(), row in rows()) {
-        let serial = serde_json::to_value(&filter).expect("encodes");
+    fn filters_agree_with_the_reference(filter in filters(), row in rows()) {
+        let json = serde_json::to_value(&filter).expect("encodes");
         match check(&filter, &row) {
-            Ok(wants) => prop_assert_eq!(naive(&serial, &row), Ok(wants), "{}", serial),
+            Ok(matched) => prop_assert_eq!(naive(&json, &row), Ok(matched), "{}", json),
             // The type check can reject a filter that the reference accepts for this row. In that
             // case one of the conditions must really have a type error.
-            Err(()) => prop_assert!(unsuitable(&filter), "{} {:?}", serial, row),
+            Err(()) => prop_assert!(unsuitable(&filter), "{} {:?}", json, row),
         }
     }
 
     // covers: C212
     #[test]
-    fn what_is_written_is_read_again(filter in filters()) {
+    fn filters_survive_a_serialization_round_trip(filter in filters()) {
         let text = serde_json::to_string(&filter).expect("encodes");
         prop_assert_eq!(&serde_json::from_str::<Filter>(&text).expect("a filter"), &filter);
         let wire = gantry_wire::encode(&filter).expect("encodes");
@@ -171,16 +172,16 @@ proptest! {
 
 /// Whether a condition uses an operator that some value of its field does not support.
 fn unsuitable(filter: &Filter) -> bool {
-    let is = |field: &str, fields: &[&str]| fields.contains(&field);
+    let is_one_of = |field: &str, fields: &[&str]| fields.contains(&field);
     match filter {
         Filter::All(parts) | Filter::Any(parts) => parts.iter().any(unsuitable),
         Filter::Not(part) => unsuitable(part),
-        Filter::IsTrue { field } => !is(field, &["up"]),
-        Filter::Compare { field, value: FilterValue::Text(_), .. } => !is(field, &["name"]),
+        Filter::IsTrue { field } => !is_one_of(field, &["up"]),
+        Filter::Compare { field, value: FilterValue::Text(_), .. } => !is_one_of(field, &["name"]),
         Filter::Compare { field, value: FilterValue::Number(_), .. } => {
-            !is(field, &["size", "start"])
+            !is_one_of(field, &["size", "start"])
         }
-        Filter::Matches { field, .. } => !is(field, &["name"]),
-        Filter::Contains { field, .. } => !is(field, &["tags", "start"]),
+        Filter::Matches { field, .. } => !is_one_of(field, &["name"]),
+        Filter::Contains { field, .. } => !is_one_of(field, &["tags", "start"]),
     }
 }

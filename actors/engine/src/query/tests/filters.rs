@@ -16,7 +16,7 @@ use crate::state::tests::sample::{disk, instance, new_job, node, node_id};
 
 /// web1 is running, web2 and web10.example are not, and node4 is offline.
 fn cluster() -> View {
-    let mut view = View::new();
+    let mut fixture = View::new();
     let mut first = instance(1);
     first.tags = vec!["web".into(), "prod".into()];
     first.ctime = Timestamp(1_234_500_000);
@@ -30,13 +30,13 @@ fn cluster() -> View {
     let offline = Node { offline: true, ..node(4) };
     let mut deltas = [first, second, third].map(add).to_vec();
     deltas.push(ConfigDelta::NodeAdd(Box::new(offline)));
-    view.log.config(deltas);
-    view.reports(node_id(1), vec![guest(1, GuestState::Running)]);
-    view
+    fixture.log.config(deltas);
+    fixture.reports(node_id(1), vec![guest(1, GuestState::Running)]);
+    fixture
 }
 
-fn names(view: &View, resource: Resource, filter: &Value) -> Vec<String> {
-    let names = view.wanted(resource, "name", filter).expect("a filter that suits");
+fn names(fixture: &View, resource: Resource, filter: &Value) -> Vec<String> {
+    let names = fixture.wanted(resource, "name", filter).expect("a valid filter");
     names.into_iter().map(|name| name.as_str().expect("a name").to_owned()).collect()
 }
 
@@ -45,14 +45,14 @@ fn instances(filter: &Value) -> Vec<String> {
 }
 
 fn refused(resource: Resource, filter: &Value) -> String {
-    let fault = cluster().wanted(resource, "name", filter).expect_err("it does not suit");
+    let fault = cluster().wanted(resource, "name", filter).expect_err("an invalid filter");
     assert_eq!(fault.code, FaultCode::WrongInput);
     fault.message
 }
 
 // covers: C211 C212
 #[test]
-fn each_operator_means_what_it_says() {
+fn each_operator_selects_the_expected_rows() {
     for (filter, expected) in [
         (json!(["==", "uuid", "nobody"]), vec![]),
         (json!(["!=", "name", "web1"]), vec!["web2", "web10.example"]),
@@ -78,7 +78,7 @@ fn each_operator_means_what_it_says() {
 
 // covers: C208
 #[test]
-fn names_are_equal_to_their_beginnings_up_to_a_dot() {
+fn a_name_equals_its_prefixes_that_end_before_a_dot() {
     let short = json!(["&", ["==", "name", "web10"]]);
     assert_eq!(instances(&short), ["web10.example"]);
     assert_eq!(instances(&json!(["&", ["==", "name", "web"]])), Vec::<String>::new());
@@ -88,7 +88,7 @@ fn names_are_equal_to_their_beginnings_up_to_a_dot() {
 
 // covers: C208
 #[test]
-fn a_filter_of_names_alone_finds_them_in_its_order_or_is_refused() {
+fn a_filter_by_name_keeps_its_order_and_rejects_unknown_names() {
     let two = json!(["|", ["==", "name", "web2"], ["==", "name", "web1"]]);
     assert_eq!(instances(&two), ["web2", "web1"]);
     let unknown = json!(["|", ["==", "name", "web2"], ["==", "name", "nope"]]);
@@ -101,7 +101,7 @@ fn a_filter_of_names_alone_finds_them_in_its_order_or_is_refused() {
 
 // covers: C207 C211
 #[test]
-fn what_is_not_there_is_wanted_unless_the_condition_is_turned_round() {
+fn a_missing_value_matches_unless_the_condition_is_negated() {
     // Only web1 has memory; the others do not run.
     assert_eq!(instances(&json!([">", "oper_ram", 1_000_000])), ["web2", "web10.example"]);
     assert_eq!(instances(&json!(["!", ["<", "oper_ram", 1_000_000]])), Vec::<String>::new());
@@ -121,11 +121,11 @@ fn times_are_compared_in_seconds() {
 // covers: C85 C211
 #[test]
 fn jobs_and_locks_are_filtered_too() {
-    let mut view = View::new();
-    let first = view.log.submit(new_job(1));
-    view.log.submit(new_job(1));
-    view.jobs.insert(first, JobStatus::Waiting);
-    let ids = |filter: Value| view.wanted(Resource::Job, "id", &filter).expect("suits");
+    let mut fixture = View::new();
+    let first = fixture.log.submit(new_job(1));
+    fixture.log.submit(new_job(1));
+    fixture.jobs.insert(first, JobStatus::Waiting);
+    let ids = |filter: Value| fixture.wanted(Resource::Job, "id", &filter).expect("suits");
     assert_eq!(ids(json!(["==", "status", "waiting"])), [json!(1)]);
     assert_eq!(ids(json!(["==", "id", 2])), [json!(2)]);
     assert_eq!(ids(json!([">=", "id", 1])), [json!(1), json!(2)]);
@@ -138,15 +138,15 @@ fn jobs_and_locks_are_filtered_too() {
         owners: Vec::new(),
         pending: Vec::new(),
     };
-    view.locks = vec![bgl];
-    let modes = |mode: &str| view.wanted(Resource::Lock, "mode", &json!(["==", "mode", mode]));
+    fixture.locks = vec![bgl];
+    let modes = |mode: &str| fixture.wanted(Resource::Lock, "mode", &json!(["==", "mode", mode]));
     assert_eq!(modes("shared").expect("suits"), [json!("shared")]);
     assert_eq!(modes("exclusive").expect("suits"), Vec::<Value>::new());
 }
 
 // covers: C211
 #[test]
-fn what_does_not_suit_a_field_is_refused_by_name() {
+fn a_type_mismatch_error_names_the_field() {
     for (filter, expected) in [
         (json!(["?", "name"]), "'name' is a text, not true or false"),
         (
@@ -175,7 +175,7 @@ fn what_does_not_suit_a_field_is_refused_by_name() {
 // covers: C206
 #[test]
 fn fields_of_a_filter_need_not_be_shown() {
-    let view = cluster();
+    let fixture = cluster();
     let filter = json!(["==", "disk.count", 1]);
-    assert_eq!(view.wanted(Resource::Instance, "os", &filter).expect("suits").len(), 1);
+    assert_eq!(fixture.wanted(Resource::Instance, "os", &filter).expect("suits").len(), 1);
 }

@@ -26,93 +26,93 @@ fn running(number: u8) -> ReportEvent {
     ReportEvent::Guest(guest(number, GuestState::Running))
 }
 
-fn report(picture: &mut Picture, first: u64, events: Vec<ReportEvent>) -> ReportAck {
-    picture.report(Report { node: node_id(1), boot: boot(1), first, events })
+fn report(observed: &mut Picture, first: u64, events: Vec<ReportEvent>) -> ReportAck {
+    observed.report(Report { node: node_id(1), boot: boot(1), first, events })
 }
 
-fn guests(picture: &Picture) -> Vec<InstanceUuid> {
-    picture.node(node_id(1)).expect("known").guests.keys().copied().collect()
+fn guests(observed: &Picture) -> Vec<InstanceUuid> {
+    observed.node(node_id(1)).expect("known").guests.keys().copied().collect()
 }
 
 #[test]
-fn a_node_that_is_not_known_is_asked_for_everything() {
-    let mut picture = Picture::default();
-    assert_eq!(report(&mut picture, 0, vec![running(1)]), ReportAck::Full);
-    assert_eq!(report(&mut picture, 0, Vec::new()), ReportAck::Full);
-    assert_eq!(picture, Picture::default());
-    let ack = report(&mut picture, 0, vec![full(vec![]), running(1)]);
+fn an_unknown_node_is_asked_for_a_full_report() {
+    let mut observed = Picture::default();
+    assert_eq!(report(&mut observed, 0, vec![running(1)]), ReportAck::Full);
+    assert_eq!(report(&mut observed, 0, Vec::new()), ReportAck::Full);
+    assert_eq!(observed, Picture::default());
+    let ack = report(&mut observed, 0, vec![full(vec![]), running(1)]);
     assert_eq!(ack, ReportAck::Next(2));
-    assert_eq!(guests(&picture), [instance_id(1)]);
+    assert_eq!(guests(&observed), [instance_id(1)]);
 }
 
 #[test]
-fn a_gap_is_asked_for_and_nothing_behind_it_is_taken() {
-    let mut picture = Picture::default();
-    report(&mut picture, 0, vec![full(vec![])]);
-    assert_eq!(report(&mut picture, 2, vec![running(2)]), ReportAck::Next(1));
-    assert!(guests(&picture).is_empty());
-    assert_eq!(report(&mut picture, 1, vec![running(1), running(2)]), ReportAck::Next(3));
-    assert_eq!(guests(&picture).len(), 2);
+fn events_after_a_gap_are_ignored_and_the_gap_is_requested() {
+    let mut observed = Picture::default();
+    report(&mut observed, 0, vec![full(vec![])]);
+    assert_eq!(report(&mut observed, 2, vec![running(2)]), ReportAck::Next(1));
+    assert!(guests(&observed).is_empty());
+    assert_eq!(report(&mut observed, 1, vec![running(1), running(2)]), ReportAck::Next(3));
+    assert_eq!(guests(&observed).len(), 2);
 }
 
 #[test]
-fn a_repetition_changes_nothing() {
-    let mut picture = Picture::default();
+fn duplicate_events_change_nothing() {
+    let mut observed = Picture::default();
     let gone = || ReportEvent::Gone { instance: instance_id(1), signal: None };
-    report(&mut picture, 0, vec![full(vec![]), running(1), gone()]);
-    let before = picture.clone();
-    assert_eq!(report(&mut picture, 0, vec![full(vec![]), running(1)]), ReportAck::Next(3));
-    assert_eq!(report(&mut picture, 1, vec![running(1)]), ReportAck::Next(3));
-    assert_eq!(picture, before);
+    report(&mut observed, 0, vec![full(vec![]), running(1), gone()]);
+    let before = observed.clone();
+    assert_eq!(report(&mut observed, 0, vec![full(vec![]), running(1)]), ReportAck::Next(3));
+    assert_eq!(report(&mut observed, 1, vec![running(1)]), ReportAck::Next(3));
+    assert_eq!(observed, before);
 }
 
 #[test]
-fn everything_said_again_replaces_what_was_known() {
-    let mut picture = Picture::default();
-    report(&mut picture, 0, vec![full(vec![guest(1, GuestState::Running)])]);
-    let everything = full(vec![guest(2, GuestState::Running)]);
-    assert_eq!(report(&mut picture, 5, vec![everything]), ReportAck::Next(6));
-    assert_eq!(guests(&picture), [instance_id(2)]);
-    assert!(picture.places(instance_id(1)).is_empty());
+fn a_full_report_replaces_the_previous_state() {
+    let mut observed = Picture::default();
+    report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
+    let full_report = full(vec![guest(2, GuestState::Running)]);
+    assert_eq!(report(&mut observed, 5, vec![full_report]), ReportAck::Next(6));
+    assert_eq!(guests(&observed), [instance_id(2)]);
+    assert!(observed.places(instance_id(1)).is_empty());
 }
 
 #[test]
-fn a_daemon_that_was_restarted_is_asked_for_everything() {
-    let mut picture = Picture::default();
-    report(&mut picture, 0, vec![full(vec![guest(1, GuestState::Running)])]);
-    let of_new = |first, events| Report { node: node_id(1), boot: boot(2), first, events };
-    assert_eq!(picture.report(of_new(0, vec![running(2)])), ReportAck::Full);
-    assert_eq!(guests(&picture), [instance_id(1)], "taken without the beginning");
-    assert_eq!(picture.report(of_new(1, vec![full(vec![])])), ReportAck::Next(2));
-    assert!(guests(&picture).is_empty());
-    assert_eq!(report(&mut picture, 1, vec![running(3)]), ReportAck::Full, "from the old run");
+fn a_restarted_daemon_is_asked_for_a_full_report() {
+    let mut observed = Picture::default();
+    report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
+    let after_restart = |first, events| Report { node: node_id(1), boot: boot(2), first, events };
+    assert_eq!(observed.report(after_restart(0, vec![running(2)])), ReportAck::Full);
+    assert_eq!(guests(&observed), [instance_id(1)], "applied without a full report");
+    assert_eq!(observed.report(after_restart(1, vec![full(vec![])])), ReportAck::Next(2));
+    assert!(guests(&observed).is_empty());
+    assert_eq!(report(&mut observed, 1, vec![running(3)]), ReportAck::Full, "from the old run");
 }
 
 #[test]
-fn a_node_that_went_away_is_old_until_it_says_something() {
-    let mut picture = Picture::default();
-    report(&mut picture, 0, vec![full(vec![guest(1, GuestState::Running)])]);
-    picture.disconnected(node_id(1));
-    assert!(!picture.node(node_id(1)).expect("known").connected);
-    assert_eq!(guests(&picture), [instance_id(1)]);
-    assert_eq!(report(&mut picture, 1, Vec::new()), ReportAck::Next(1));
-    assert!(picture.node(node_id(1)).expect("known").connected);
-    picture.disconnected(node_id(2));
+fn a_disconnected_node_is_stale_until_it_reports_again() {
+    let mut observed = Picture::default();
+    report(&mut observed, 0, vec![full(vec![guest(1, GuestState::Running)])]);
+    observed.disconnected(node_id(1));
+    assert!(!observed.node(node_id(1)).expect("known").connected);
+    assert_eq!(guests(&observed), [instance_id(1)]);
+    assert_eq!(report(&mut observed, 1, Vec::new()), ReportAck::Next(1));
+    assert!(observed.node(node_id(1)).expect("known").connected);
+    observed.disconnected(node_id(2));
 }
 
 #[test]
-fn a_guest_is_found_wherever_it_was_seen() {
-    let mut picture = Picture::default();
+fn a_guest_is_located_on_every_node_that_reports_it() {
+    let mut observed = Picture::default();
     for node in [1, 2] {
         let events = vec![full(vec![]), running(1), running(1)];
-        picture.report(Report { node: node_id(node), boot: boot(node), first: 0, events });
+        observed.report(Report { node: node_id(node), boot: boot(node), first: 0, events });
     }
-    assert_eq!(picture.places(instance_id(1)), [node_id(1), node_id(2)]);
-    report(&mut picture, 3, vec![ReportEvent::Gone { instance: instance_id(1), signal: None }]);
-    assert_eq!(picture.places(instance_id(1)), [node_id(2)]);
-    picture.forget(node_id(2));
-    assert!(picture.places(instance_id(1)).is_empty());
-    assert!(picture.node(node_id(2)).is_none());
+    assert_eq!(observed.places(instance_id(1)), [node_id(1), node_id(2)]);
+    report(&mut observed, 3, vec![ReportEvent::Gone { instance: instance_id(1), signal: None }]);
+    assert_eq!(observed.places(instance_id(1)), [node_id(2)]);
+    observed.forget(node_id(2));
+    assert!(observed.places(instance_id(1)).is_empty());
+    assert!(observed.node(node_id(2)).is_none());
 }
 
 /// A simulated node daemon. It numbers its events, sends them from the position that the leader
@@ -169,8 +169,8 @@ impl Daemon {
                 self.info = info(u64::from(number) + 10);
                 ReportEvent::Info(self.info.clone())
             }
-            n => {
-                let state = if n == 2 { GuestState::Running } else { GuestState::Shutdown };
+            other => {
+                let state = if other == 2 { GuestState::Running } else { GuestState::Shutdown };
                 self.guests.insert(instance_id(number), guest(number, state));
                 ReportEvent::Guest(guest(number, state))
             }
@@ -192,7 +192,7 @@ impl Daemon {
                 self.next_wanted = self.events.len();
                 self.say_everything();
             }
-            ReportAck::NotAMember => panic!("the picture knows no members"),
+            ReportAck::NotAMember => panic!("the observed state does not check membership"),
         }
     }
 }
@@ -215,7 +215,7 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => Just(Action::Disconnect),
         5 => (0..4_usize).prop_map(Action::Send),
         8 => (any::<prop::sample::Index>(), any::<bool>())
-            .prop_map(|(which, answered)| Action::Arrive(which, answered)),
+            .prop_map(|(index, answered)| Action::Arrive(index, answered)),
     ]
 }
 
@@ -228,24 +228,24 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn the_picture_becomes_true_whatever_was_lost_repeated_or_late(
+    fn the_observed_state_converges_despite_lost_repeated_and_late_reports(
         actions in vec(any_action(), 0..ACTIONS),
     ) {
         let mut daemon = Daemon::new();
-        let mut picture = Picture::default();
+        let mut observed = Picture::default();
         let mut sent: Vec<Report> = Vec::new();
         for action in actions {
             match action {
                 Action::Change(number, change) => daemon.change(number, change),
                 Action::Restart => daemon.restart(),
-                Action::Disconnect => picture.disconnected(node_id(1)),
+                Action::Disconnect => observed.disconnected(node_id(1)),
                 Action::Send(n_max) => sent.push(daemon.report(n_max)),
-                Action::Arrive(which, answered) if !sent.is_empty() => {
-                    let report = which.get(&sent).clone();
-                    let of_this_run = report.boot == daemon.boot();
-                    let ack = picture.report(report);
+                Action::Arrive(index, answered) if !sent.is_empty() => {
+                    let report = index.get(&sent).clone();
+                    let is_current = report.boot == daemon.boot();
+                    let ack = observed.report(report);
                     // An acknowledgement for a previous run of the daemon is lost.
-                    if answered && of_this_run {
+                    if answered && is_current {
                         daemon.obey(&ack);
                     }
                 }
@@ -254,7 +254,7 @@ proptest! {
         }
         // Nothing is lost from here on, so a few reports must be enough.
         for _ in 0..4 {
-            let ack = picture.report(daemon.report(usize::MAX));
+            let ack = observed.report(daemon.report(usize::MAX));
             daemon.obey(&ack);
         }
         prop_assert_eq!(daemon.next_wanted, daemon.events.len(), "never up to date");
@@ -266,28 +266,28 @@ proptest! {
             guests: daemon.guests.clone(),
             unreadable: BTreeMap::new(),
         };
-        prop_assert_eq!(picture.node(node_id(1)), Some(&expected));
+        prop_assert_eq!(observed.node(node_id(1)), Some(&expected));
         for number in 1..4 {
             let instance = instance_id(number);
             let seen = daemon.guests.contains_key(&instance);
-            prop_assert_eq!(picture.places(instance).len(), usize::from(seen));
+            prop_assert_eq!(observed.places(instance).len(), usize::from(seen));
         }
     }
 }
 
 #[test]
-fn a_node_that_invents_guests_and_texts_does_not_fill_the_memory_of_the_master() {
+fn a_malicious_node_cannot_exhaust_the_masters_memory() {
     let invented = |number: usize| GuestReport {
         instance: InstanceUuid(uuid::Uuid::from_u128(number as u128)),
         accelerator: if number == 0 { "x".repeat(1 << 20) } else { String::new() },
         ..guest(1, GuestState::Running)
     };
-    let mut picture = Picture::default();
-    report(&mut picture, 0, vec![full((0..GUESTS_MAX).map(invented).collect())]);
+    let mut observed = Picture::default();
+    report(&mut observed, 0, vec![full((0..GUESTS_MAX).map(invented).collect())]);
     let one_more = ReportEvent::Guest(invented(GUESTS_MAX));
     let changed = ReportEvent::Guest(GuestReport { memory: MiB(7), ..invented(1) });
-    assert_eq!(report(&mut picture, 1, vec![one_more, changed]), ReportAck::Next(3));
-    let known = &picture.node(node_id(1)).expect("known").guests;
+    assert_eq!(report(&mut observed, 1, vec![one_more, changed]), ReportAck::Next(3));
+    let known = &observed.node(node_id(1)).expect("known").guests;
     assert_eq!(known.len(), GUESTS_MAX);
     assert_eq!(known[&invented(1).instance].memory, MiB(7));
     assert!(known[&invented(0).instance].accelerator.len() < 4096);

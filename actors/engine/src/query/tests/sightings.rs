@@ -21,11 +21,11 @@ impl Bench {
     fn new() -> Self {
         let mut log = Log::new();
         log.config(vec![gantry_model::deltas::ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
-        let mut bench =
+        let mut fixture =
             Self { log, picture: Picture::default(), sightings: Sightings::default(), next: 0 };
-        bench.say(full(Vec::new(), Vec::new()));
-        assert_eq!(bench.take(), []);
-        bench
+        fixture.say(full(Vec::new(), Vec::new()));
+        assert_eq!(fixture.take(), []);
+        fixture
     }
 
     fn say(&mut self, event: ReportEvent) {
@@ -55,14 +55,14 @@ fn full(guests: Vec<GuestReport>, unreadable: Vec<UnreadableGuest>) -> ReportEve
 }
 
 #[test]
-fn a_guest_that_cannot_be_found_out_has_not_ended() {
-    let mut bench = Bench::new();
-    bench.say(ReportEvent::Guest(running()));
-    bench.write();
-    bench.say(full(Vec::new(), vec![unreadable(1)]));
-    assert_eq!(bench.take(), [], "nothing is known of it");
-    bench.say(full(Vec::new(), Vec::new()));
-    assert_eq!(bench.take(), [None], "now it is known that it is gone");
+fn an_unreadable_guest_does_not_count_as_ended() {
+    let mut fixture = Bench::new();
+    fixture.say(ReportEvent::Guest(running()));
+    fixture.write();
+    fixture.say(full(Vec::new(), vec![unreadable(1)]));
+    assert_eq!(fixture.take(), [], "its state is unknown");
+    fixture.say(full(Vec::new(), Vec::new()));
+    assert_eq!(fixture.take(), [None], "now it is known that it is gone");
 }
 
 fn running() -> GuestReport {
@@ -70,48 +70,48 @@ fn running() -> GuestReport {
 }
 
 #[test]
-fn a_guest_that_flaps_in_a_window_is_what_it_is_at_its_end() {
-    let mut bench = Bench::new();
+fn only_the_last_state_of_a_flapping_guest_is_recorded() {
+    let mut fixture = Bench::new();
     for _ in 0..50 {
-        bench.say(ReportEvent::Guest(running()));
-        bench.say(ReportEvent::Gone { instance: instance_id(1), signal: None });
+        fixture.say(ReportEvent::Guest(running()));
+        fixture.say(ReportEvent::Gone { instance: instance_id(1), signal: None });
     }
-    bench.say(ReportEvent::Guest(running()));
-    assert_eq!(bench.take(), [Some((GuestState::Running, running().epoch))]);
+    fixture.say(ReportEvent::Guest(running()));
+    assert_eq!(fixture.take(), [Some((GuestState::Running, running().epoch))]);
 }
 
 #[test]
-fn samples_and_what_is_as_before_are_not_written() {
-    let mut bench = Bench::new();
-    bench.say(ReportEvent::Info(info(7)));
-    assert!(bench.sightings.is_empty());
-    bench.say(full(Vec::new(), Vec::new()));
-    assert_eq!(bench.take(), [], "it never ran");
+fn node_info_and_unchanged_guests_are_not_recorded() {
+    let mut fixture = Bench::new();
+    fixture.say(ReportEvent::Info(info(7)));
+    assert!(fixture.sightings.is_empty());
+    fixture.say(full(Vec::new(), Vec::new()));
+    assert_eq!(fixture.take(), [], "it never ran");
 }
 
 #[test]
-fn a_full_report_tells_of_everybody_at_home_there() {
-    let mut bench = Bench::new();
-    bench.say(full(vec![running()], Vec::new()));
-    assert_eq!(bench.take().len(), 1);
-    bench.say(ReportEvent::Guest(running()));
-    bench.picture.disconnected(node_id(1));
-    assert_eq!(bench.take(), [], "what a node said before it went away is old");
+fn a_full_report_covers_all_primary_instances() {
+    let mut fixture = Bench::new();
+    fixture.say(full(vec![running()], Vec::new()));
+    assert_eq!(fixture.take().len(), 1);
+    fixture.say(ReportEvent::Guest(running()));
+    fixture.picture.disconnected(node_id(1));
+    assert_eq!(fixture.take(), [], "reports of a disconnected node are stale");
 }
 
 #[test]
-fn a_guest_that_was_stopped_on_its_node_has_not_died() {
+fn a_stop_by_local_override_counts_as_ordered() {
     use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
-    let mut bench = Bench::new();
-    bench.say(ReportEvent::Guest(running()));
+    let mut fixture = Bench::new();
+    fixture.say(ReportEvent::Guest(running()));
     let GuestReport { instance, name, epoch, .. } = running();
     let kind = LocalActKind::Stop;
     let end = LocalActEnd::Done;
     let at = Timestamp(1);
-    bench.write();
-    let act = LocalAct { number: 1, at, kind, instance, name, epoch, forced: false, end };
-    bench.picture.acted(node_id(1), vec![act]);
-    bench.say(full(Vec::new(), Vec::new()));
-    let seen = bench.sightings.take(&bench.log.state, &bench.picture, Timestamp(5));
+    fixture.write();
+    let action = LocalAct { number: 1, at, kind, instance, name, epoch, forced: false, end };
+    fixture.picture.acted(node_id(1), vec![action]);
+    fixture.say(full(Vec::new(), Vec::new()));
+    let seen = fixture.sightings.take(&fixture.log.state, &fixture.picture, Timestamp(5));
     assert_eq!(seen[0].end.map(|end| end.is_ordered), Some(true));
 }

@@ -10,7 +10,7 @@ use crate::state::tests::sample::{Log, instance};
 
 // covers: C23 S40
 #[test]
-fn tags_are_found_with_the_path_of_what_has_them() {
+fn tags_are_found_with_the_path_of_their_object() {
     let mut log = Log::new();
     log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     let mut state = log.state;

@@ -111,7 +111,8 @@ impl View {
         fields: &[&str],
         names: &[&str],
     ) -> Result<Table, Fault> {
-        let owned = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect::<Vec<_>>();
+        let owned =
+            |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let fields = owned(fields);
         let names = owned(names);
         self.answer(Asked { resource, fields: &fields, names: &names, filter: None, from: None })
@@ -126,9 +127,9 @@ impl View {
     ) -> Result<Vec<serde_json::Value>, Fault> {
         let filter = Filter::deserialize(filter).expect("a filter");
         let fields = [field.to_owned()];
-        let asked =
+        let query =
             Asked { resource, fields: &fields, names: &[], filter: Some(&filter), from: None };
-        let table = self.answer(asked)?;
+        let table = self.answer(query)?;
         let rows = table.rows.into_iter().map(|mut row| match row.remove(0) {
             Cell::Value(value) => value,
             other => serde_json::json!(format!("{other:?}")),
@@ -136,7 +137,7 @@ impl View {
         Ok(rows.collect())
     }
 
-    pub(super) fn answer(&self, asked: Asked<'_>) -> Result<Table, Fault> {
+    pub(super) fn answer(&self, query: Asked<'_>) -> Result<Table, Fault> {
         let live = Live {
             picture: &self.picture,
             jobs: &self.jobs,
@@ -145,7 +146,7 @@ impl View {
             cluster: self.cluster.as_ref(),
             homes: &Homes::default(),
         };
-        table(&self.log.state, live, asked)
+        table(&self.log.state, live, query)
     }
 
     pub(super) fn table(&self, resource: Resource, fields: &[&str], names: &[&str]) -> Table {
@@ -161,7 +162,7 @@ impl View {
     /// Returns the `status` field of an instance.
     pub(super) fn status(&self, instance: InstanceUuid) -> String {
         match self.cell(Resource::Instance, "status", &instance.to_string()) {
-            Cell::Value(serde_json::Value::String(word)) => word,
+            Cell::Value(serde_json::Value::String(status)) => status,
             other => panic!("no status: {other:?}"),
         }
     }

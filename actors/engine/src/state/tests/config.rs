@@ -55,7 +55,7 @@ fn first(log: &Log) -> &Instance {
 }
 
 #[test]
-fn a_cluster_begins_once() {
+fn cluster_can_be_initialized_only_once() {
     let mut log = Log::new();
     let init = || {
         let init =
@@ -68,13 +68,13 @@ fn a_cluster_begins_once() {
 }
 
 #[test]
-fn nobody_reigns_before_the_cluster_begins() {
+fn takeover_before_init_is_rejected() {
     let fault = Log::default().refused(Command::TakeOver { node: node_id(1) });
     assert_eq!(fault.message, "there is no cluster");
 }
 
 #[test]
-fn a_name_and_an_id_belong_to_one_node() {
+fn node_names_and_ids_are_unique() {
     let mut log = Log::new();
     let same_id = Node { name: node(8).name, ..node(2) };
     let same_name = Node { uuid: node_id(8), ..node(2) };
@@ -87,7 +87,7 @@ fn a_name_and_an_id_belong_to_one_node() {
 
 // covers: O55
 #[test]
-fn a_group_gets_a_name_that_no_group_has() {
+fn group_rename_requires_an_unused_name() {
     let mut log = Log::new();
     let uuid = group().uuid;
     let rename = |group, name: &str| ConfigDelta::GroupRename {
@@ -98,8 +98,8 @@ fn a_group_gets_a_name_that_no_group_has() {
         refuse(&mut log, rename(uuid, "default")),
         (FaultCode::AlreadyExists, "node group default is already in the cluster".into())
     );
-    let nobody = GroupUuid(node_id(1).0);
-    assert_eq!(refuse(&mut log, rename(nobody, "rack1")).0, FaultCode::UnknownEntity);
+    let unknown = GroupUuid(node_id(1).0);
+    assert_eq!(refuse(&mut log, rename(unknown, "rack1")).0, FaultCode::UnknownEntity);
     log.config(vec![rename(uuid, "rack1")]);
     let group = &log.state.groups[&uuid];
     assert_eq!((group.name.as_str(), group.serial), ("rack1", Serial(2)));
@@ -108,7 +108,7 @@ fn a_group_gets_a_name_that_no_group_has() {
 
 // covers: O21
 #[test]
-fn a_node_is_not_removed_while_an_instance_lives_there() {
+fn node_with_instances_cannot_be_removed() {
     let mut log = with_instance();
     let remove = |number| ConfigDelta::NodeRemove { node: node_id(number) };
     assert_eq!(
@@ -122,7 +122,7 @@ fn a_node_is_not_removed_while_an_instance_lives_there() {
 }
 
 #[test]
-fn a_token_is_good_until_it_expires() {
+fn token_is_valid_until_it_expires() {
     let mut log = Log::new();
     let expires = Timestamp(log.now.0 + 2);
     log.config(vec![ConfigDelta::TokenIssue(token("secret", expires))]);
@@ -133,7 +133,7 @@ fn a_token_is_good_until_it_expires() {
 }
 
 #[test]
-fn a_token_may_be_used_again_by_the_same_key_and_by_no_other() {
+fn token_can_be_reused_only_with_the_same_key() {
     let mut log = Log::new();
     log.config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
     log.config(vec![redeem("key")]);
@@ -152,19 +152,19 @@ fn an_unknown_token_is_refused() {
 }
 
 #[test]
-fn a_new_token_takes_the_place_of_old_ones() {
+fn new_token_evicts_expired_tokens_and_tokens_for_the_same_name() {
     let mut log = Log::new();
-    let of_other = |secret: &str, expires| {
+    let issue_for_other_node = |secret: &str, expires| {
         let mut token = token(secret, expires);
         token.node_name = node(8).name;
         ConfigDelta::TokenIssue(token)
     };
     let soon = Timestamp(log.now.0 + 1);
-    log.config(vec![of_other("expired", soon)]);
+    log.config(vec![issue_for_other_node("expired", soon)]);
     log.config(vec![ConfigDelta::TokenIssue(token("same name", LATER))]);
     log.config(vec![ConfigDelta::TokenIssue(token("secret", LATER))]);
     assert_eq!(log.state.tokens.keys().collect::<Vec<_>>(), ["secret"]);
-    log.config(vec![of_other("other", LATER)]);
+    log.config(vec![issue_for_other_node("other", LATER)]);
     assert_eq!(log.state.tokens.len(), 2);
 }
 
@@ -187,24 +187,24 @@ fn a_node_that_was_removed_cannot_come_back_with_its_old_token() {
 }
 
 #[test]
-fn a_token_is_shown_to_master_candidates_and_ends_with_the_first_that_is_none() {
-    let become_one = |role| {
+fn token_is_invalidated_when_a_node_it_was_shown_to_is_no_longer_a_candidate() {
+    let set_role = |role| {
         let change = Box::new(NodeChange::role(role));
         ConfigDelta::NodeChange { node: node_id(3), expected: None, change }
     };
-    let shown = || {
+    let issue = || {
         let shown_to = [node_id(1), node_id(3)].into();
         ConfigDelta::TokenIssue(JoinTokenRecord { shown_to, ..token("secret", LATER) })
     };
     let mut log = Log::new();
-    assert_eq!(refuse(&mut log, shown()).0, FaultCode::WrongState);
-    log.config(vec![become_one(NodeRole::Candidate)]);
+    assert_eq!(refuse(&mut log, issue()).0, FaultCode::WrongState);
+    log.config(vec![set_role(NodeRole::Candidate)]);
     let remove = ConfigDelta::NodeRemove { node: node_id(3) };
-    for end in [become_one(NodeRole::Offline), remove] {
+    for demotion in [set_role(NodeRole::Offline), remove] {
         let mut log = log.clone();
-        log.config(vec![shown()]);
+        log.config(vec![issue()]);
         assert_eq!(log.state.tokens.len(), 1);
-        log.config(vec![end]);
+        log.config(vec![demotion]);
         assert_eq!(refuse(&mut log, redeem("key")).0, FaultCode::Forbidden);
     }
 }
@@ -214,13 +214,13 @@ fn an_instance_needs_a_free_name_a_free_id_and_a_node() {
     let mut log = with_instance();
     let same_id = Instance { name: instance_name(2), ..instance(1) };
     let same_name = Instance { uuid: instance_id(2), ..instance(1) };
-    let homeless = Instance { primary: node_id(9), ..instance(2) };
+    let on_unknown_node = Instance { primary: node_id(9), ..instance(2) };
     assert_eq!(
         refuse(&mut log, add_instance(same_name)),
         (FaultCode::AlreadyExists, "instance web1 is already in the cluster".into())
     );
     assert_eq!(refuse(&mut log, add_instance(same_id)).0, FaultCode::AlreadyExists);
-    assert_eq!(refuse(&mut log, add_instance(homeless)).0, FaultCode::WrongState);
+    assert_eq!(refuse(&mut log, add_instance(on_unknown_node)).0, FaultCode::WrongState);
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn removing_an_instance_frees_its_name_and_removing_it_again_is_fine() {
 }
 
 #[test]
-fn a_change_that_read_an_old_serial_is_refused_and_may_be_tried_again() {
+fn change_with_a_stale_serial_is_rejected_as_retryable() {
     let mut log = with_instance();
     let up = InstanceChange::AdminState(AdminState::Up);
     log.config(vec![change(Some(1), up.clone())]);
@@ -251,14 +251,14 @@ fn a_change_that_read_an_old_serial_is_refused_and_may_be_tried_again() {
 }
 
 #[test]
-fn a_change_of_an_instance_that_is_not_there_is_refused() {
+fn change_of_an_unknown_instance_is_rejected() {
     let (code, _) = refuse(&mut Log::new(), change(None, start(1, true)));
     assert_eq!(code, FaultCode::UnknownEntity);
 }
 
 // covers: O49
 #[test]
-fn a_disk_gets_another_size_if_the_instance_has_it() {
+fn only_an_attached_disk_can_be_resized() {
     let mut log = with_instance();
     let disk = first(&log).disks[0].uuid;
     let size = |disk| change(None, InstanceChange::DiskSize { disk, size: MiB(7), growth: None });
@@ -270,7 +270,7 @@ fn a_disk_gets_another_size_if_the_instance_has_it() {
 }
 
 #[test]
-fn an_epoch_only_rises_and_a_refusal_is_no_stale_token() {
+fn non_increasing_epoch_is_rejected_as_wrong_state() {
     let mut log = with_instance();
     log.config(vec![change(None, start(5, false))]);
     for old in [4, 5] {
@@ -284,7 +284,7 @@ fn an_epoch_only_rises_and_a_refusal_is_no_stale_token() {
 
 // covers: I17 I18
 #[test]
-fn an_epoch_that_is_reserved_is_given_to_nobody_else() {
+fn epoch_reserved_for_a_migration_is_not_reused() {
     let mut log = with_instance();
     log.config(vec![change(None, start(1, true))]);
     let serial = first(&log).serial;
@@ -317,7 +317,7 @@ fn a_start_is_remembered_only_if_asked() {
 
 // covers: O2
 #[test]
-fn a_cluster_with_instances_is_not_destroyed_and_a_destroyed_one_takes_nothing() {
+fn destroy_requires_no_instances_and_blocks_further_changes() {
     let mut log = with_instance();
     assert_eq!(
         refuse(&mut log, ConfigDelta::ClusterDestroy),
@@ -333,10 +333,10 @@ fn a_cluster_with_instances_is_not_destroyed_and_a_destroyed_one_takes_nothing()
 
 // covers: S88 I19 O21
 #[test]
-fn an_instance_moves_under_a_higher_epoch_to_nodes_that_exist_and_stay() {
+fn move_requires_a_higher_epoch_and_existing_nodes_and_blocks_their_removal() {
     let mut log = with_instance();
     log.config(vec![add_node(node(8))]);
-    let moves = |primary, secondary: Option<u8>, epoch| {
+    let move_to = |primary, secondary: Option<u8>, epoch| {
         let primary = node_id(primary);
         let secondary = secondary.map(node_id);
         change(
@@ -344,10 +344,10 @@ fn an_instance_moves_under_a_higher_epoch_to_nodes_that_exist_and_stay() {
             InstanceChange::Move { primary, secondary, epoch: RunEpoch(epoch), stopped: true },
         )
     };
-    for wrong in [moves(8, Some(1), 0), moves(9, Some(1), 1), moves(8, Some(8), 1)] {
-        assert_eq!(refuse(&mut log, wrong).0, FaultCode::WrongState);
+    for invalid in [move_to(8, Some(1), 0), move_to(9, Some(1), 1), move_to(8, Some(8), 1)] {
+        assert_eq!(refuse(&mut log, invalid).0, FaultCode::WrongState);
     }
-    log.config(vec![moves(8, Some(1), 1)]);
+    log.config(vec![move_to(8, Some(1), 1)]);
     let instance = first(&log);
     assert_eq!((instance.primary, instance.secondary), (node_id(8), Some(node_id(1))));
     assert_eq!(instance.run_epoch, RunEpoch(1));

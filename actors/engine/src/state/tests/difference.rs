@@ -10,7 +10,10 @@ use crate::state::ClusterState;
 
 fn different(before: &ClusterState, log: &Log) -> Vec<(String, String, Value, Value)> {
     let changes = before.differences(&log.state).expect("objects can be encoded");
-    changes.into_iter().map(|c| (c.object.to_string(), c.field, c.before, c.after)).collect()
+    changes
+        .into_iter()
+        .map(|change| (change.object.to_string(), change.field, change.before, change.after))
+        .collect()
 }
 
 #[test]
@@ -20,7 +23,7 @@ fn a_state_does_not_differ_from_itself() {
 }
 
 #[test]
-fn only_what_means_something_differs() {
+fn bookkeeping_fields_are_not_reported() {
     let mut log = Log::new();
     log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     let before = log.state.clone();
@@ -33,7 +36,7 @@ fn only_what_means_something_differs() {
 }
 
 #[test]
-fn what_comes_and_what_goes_differs_as_a_whole() {
+fn added_and_removed_objects_are_reported_whole() {
     let mut log = Log::new();
     let before = log.state.clone();
     log.config(vec![ConfigDelta::NodeAdd(Box::new(node(7)))]);
@@ -46,7 +49,7 @@ fn what_comes_and_what_goes_differs_as_a_whole() {
 }
 
 #[test]
-fn the_cluster_itself_differs_by_field() {
+fn cluster_changes_are_reported_by_field() {
     let mut log = Log::new();
     let before = log.state.clone();
     let object = Tagged::Cluster;

@@ -28,9 +28,9 @@ fn mirrored(number: u8) -> Instance {
     }
 }
 
-fn auto_failover(log: &Log, wanted: bool) -> ConfigDelta {
+fn auto_failover(log: &Log, enabled: bool) -> ConfigDelta {
     let mut cluster = Box::new(log.state.cluster.as_deref().expect("there is one").clone());
-    cluster.settings.auto_failover = wanted;
+    cluster.settings.auto_failover = enabled;
     ConfigDelta::ClusterSet { expected: cluster.serial, cluster }
 }
 
@@ -45,7 +45,9 @@ fn cluster() -> Log {
     let ndparams =
         NodeOverrides { oob_program: Some("/bin/oob".into()), ..NodeOverrides::default() };
     let helper = NodeChange { ndparams: Some(ndparams), ..NodeChange::default() };
-    (1..=4).for_each(|number| change_node(&mut log, number, helper.clone()));
+    for number in 1..=4 {
+        change_node(&mut log, number, helper.clone());
+    }
     log
 }
 
@@ -74,8 +76,8 @@ fn submitted(effects: Vec<FencingEffect>) -> Vec<NewJob> {
 }
 
 fn summaries(jobs: &[NewJob]) -> Vec<String> {
-    let of_job = |job: &NewJob| job.ops.iter().map(|op| op.op.summary()).collect::<Vec<_>>();
-    jobs.iter().map(|job| of_job(job).join(", ")).collect()
+    let op_summaries = |job: &NewJob| job.ops.iter().map(|op| op.op.summary()).collect::<Vec<_>>();
+    jobs.iter().map(|job| op_summaries(job).join(", ")).collect()
 }
 
 fn end(log: &mut Log, job: JobId, status: JobStatus) {
@@ -89,7 +91,7 @@ fn end(log: &mut Log, job: JobId, status: JobStatus) {
 }
 
 #[test]
-fn a_node_that_is_silent_for_long_is_switched_off_before_its_instances_go() {
+fn unresponsive_node_is_powered_off_before_its_instances_fail_over() {
     let log = cluster();
     let mut fencing = Fencing::default();
     for _ in 1..SILENT_LOOKS {
@@ -106,18 +108,23 @@ fn a_node_that_is_silent_for_long_is_switched_off_before_its_instances_go() {
 }
 
 #[test]
-fn a_gap_in_the_candidate_pool_is_filled_and_nobody_waits_for_it() {
+fn candidate_pool_is_refilled_without_delaying_the_failover() {
     let mut log = cluster();
-    (2..=3).for_each(|number| change_node(&mut log, number, NodeChange::role(NodeRole::Candidate)));
+    for number in 2..=3 {
+        change_node(&mut log, number, NodeChange::role(NodeRole::Candidate));
+    }
     let jobs = submitted(look(&mut Fencing::default(), &log, &[3, 4]));
     let summary = ["OOB_COMMAND", "INSTANCE_FAILOVER(web1)", "CLUSTER_SET_PARAMS"];
     assert_eq!(summaries(&jobs), summary);
-    let back: Vec<_> = jobs.iter().flat_map(|job| &job.ops[0].common.depends).collect();
-    assert_eq!(back.iter().map(|one| one.back).collect::<Vec<_>>(), [Some(1), Some(2)]);
+    let depends: Vec<_> = jobs.iter().flat_map(|job| &job.ops[0].common.depends).collect();
+    assert_eq!(
+        depends.iter().map(|dependency| dependency.back).collect::<Vec<_>>(),
+        [Some(1), Some(2)]
+    );
 }
 
 #[test]
-fn nothing_is_done_for_what_stays_or_where_nobody_wants_it() {
+fn no_fencing_if_disabled_or_without_a_helper_or_a_target() {
     let mut fencing = Fencing::default();
     let silent = |log: &Log, fencing: &mut Fencing| look(fencing, log, &[3, 4]);
     let mut log = cluster();
@@ -126,14 +133,14 @@ fn nothing_is_done_for_what_stays_or_where_nobody_wants_it() {
     let mut log = cluster();
     let none = NodeOverrides { oob_program: Some("!".into()), ..NodeOverrides::default() };
     change_node(&mut log, 2, NodeChange { ndparams: Some(none), ..NodeChange::default() });
-    assert_eq!(silent(&log, &mut fencing), [], "nothing could prove it");
+    assert_eq!(silent(&log, &mut fencing), [], "no helper can confirm the power-off");
     let mut log = cluster();
     change_node(&mut log, 3, NodeChange::role(NodeRole::Offline));
-    assert_eq!(look(&mut Fencing::default(), &log, &[4]), [], "nobody could take it");
+    assert_eq!(look(&mut Fencing::default(), &log, &[4]), [], "the secondary is offline");
 }
 
 #[test]
-fn where_many_are_silent_no_machine_is_switched_off() {
+fn no_fencing_if_too_many_nodes_are_unresponsive() {
     let log = cluster();
     let effects = look(&mut Fencing::default(), &log, &[3]);
     let [FencingEffect::TooMany { silent }] = &effects[..] else { panic!("{effects:?}") };
@@ -141,7 +148,7 @@ fn where_many_are_silent_no_machine_is_switched_off() {
 }
 
 #[test]
-fn it_is_tried_again_after_pauses_that_grow_and_never_twice_at_once() {
+fn fencing_is_retried_with_backoff_and_never_concurrently() {
     let mut log = cluster();
     let mut fencing = Fencing::default();
     let mut effects = look(&mut fencing, &log, &[3, 4]);
@@ -167,16 +174,16 @@ fn it_is_tried_again_after_pauses_that_grow_and_never_twice_at_once() {
 }
 
 #[test]
-fn what_did_not_go_at_first_goes_later_from_a_machine_that_was_proven_off() {
+fn failed_failover_is_retried_once_the_node_is_confirmed_off() {
     let mut log = cluster();
     let mut fencing = Fencing::default();
     let off = NodeChange { powered: Some(false), ..NodeChange::role(NodeRole::Offline) };
-    let mut by_people = log.clone();
-    change_node(&mut by_people, 2, off.clone());
-    assert_eq!(look(&mut Fencing::default(), &by_people, &[3, 4]), [], "people have done that");
+    let mut manual = log.clone();
+    change_node(&mut manual, 2, off.clone());
+    assert_eq!(look(&mut Fencing::default(), &manual, &[3, 4]), [], "an operator took it offline");
     let jobs = submitted(look(&mut fencing, &log, &[3, 4]));
-    let proof = log.submit(jobs[0].clone());
-    end(&mut log, proof, JobStatus::Success);
+    let power_off = log.submit(jobs[0].clone());
+    end(&mut log, power_off, JobStatus::Success);
     change_node(&mut log, 2, off);
     let failover = log.submit(fencing_only(&jobs[1]));
     end(&mut log, failover, JobStatus::Error);
@@ -194,7 +201,7 @@ fn fencing_only(job: &NewJob) -> NewJob {
 }
 
 #[test]
-fn what_every_node_could_run_is_spread_over_them() {
+fn instances_on_shared_storage_are_spread_over_the_remaining_nodes() {
     let mut log = cluster();
     log.config(vec![ConfigDelta::InstanceRemove { instance: instance(1).uuid }]);
     for number in 1..=4 {

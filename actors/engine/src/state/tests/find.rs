@@ -12,27 +12,27 @@ fn log_with(names: &[&str]) -> Log {
     let mut log = Log::new();
     for (number, name) in (1..).zip(names) {
         let name = InstanceName::new(name).expect("valid");
-        let made = Instance { name, ..instance(number) };
-        log.config(vec![ConfigDelta::InstanceAdd(Box::new(made))]);
+        let named = Instance { name, ..instance(number) };
+        log.config(vec![ConfigDelta::InstanceAdd(Box::new(named))]);
     }
     log
 }
 
-fn found(names: &[&str], typed: &str) -> Result<String, FaultCode> {
+fn found(names: &[&str], query: &str) -> Result<String, FaultCode> {
     let log = log_with(names);
-    let found = log.state.find_instance(typed);
+    let found = log.state.find_instance(query);
     found.map(|instance| instance.name.to_string()).map_err(|fault| fault.code)
 }
 
 // covers: C208
 #[test]
-fn the_first_labels_of_one_name_are_enough() {
+fn unique_prefix_of_whole_labels_matches() {
     let names = ["web1.example.com", "web10.example.com", "web1-b.example.com"];
-    for typed in ["web1", "WEB1", "web1.example", "web1.example.com"] {
-        assert_eq!(found(&names, typed).as_deref(), Ok("web1.example.com"), "{typed}");
+    for query in ["web1", "WEB1", "web1.example", "web1.example.com"] {
+        assert_eq!(found(&names, query).as_deref(), Ok("web1.example.com"), "{query}");
     }
-    for typed in ["web", "web1.ex", "example.com", "web1.example.com.org"] {
-        assert_eq!(found(&names, typed), Err(FaultCode::UnknownEntity), "{typed}");
+    for query in ["web", "web1.ex", "example.com", "web1.example.com.org"] {
+        assert_eq!(found(&names, query), Err(FaultCode::UnknownEntity), "{query}");
     }
 }
 
@@ -45,7 +45,7 @@ fn a_complete_name_wins_over_longer_ones() {
 
 // covers: C208
 #[test]
-fn a_name_that_could_be_several_is_refused_and_names_them() {
+fn ambiguous_name_is_rejected_and_lists_the_matches() {
     let names = ["web1.example.com", "web1.example.org"];
     let log = log_with(&names);
     let fault = log.state.find_instance("web1").expect_err("ambiguous");
@@ -63,7 +63,7 @@ fn objects_are_found_by_their_id() {
 }
 
 #[test]
-fn a_dry_run_gives_no_node_up() {
+fn dry_run_does_not_abandon_a_node() {
     for dry_run in [true, false] {
         let mut log = Log::new();
         let name = log.state.nodes[&node_id(1)].name.clone();
@@ -77,7 +77,7 @@ fn a_dry_run_gives_no_node_up() {
 
 /// A job without the node's lock does not block the marking, and may only check afterwards.
 #[test]
-fn a_node_stays_given_up_after_the_job_that_marked_it_offline() {
+fn node_stays_abandoned_after_it_is_marked_offline() {
     let mut state = Log::new().state;
     assert!(!state.is_given_up(node_id(1)));
     let node = state.nodes.get_mut(&node_id(1)).expect("exists");

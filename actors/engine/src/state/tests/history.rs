@@ -32,16 +32,16 @@ fn only_jobs_that_have_ended_are_archived() {
     let answer = archive(&mut log, &[second, open, JobId(77), first, first]);
     assert_eq!(answer, Applied::Jobs(vec![second, first]));
     assert!(log.state.jobs.keys().eq([&open]));
-    let records: Vec<&HistoryRecord> = log.emitted.iter().map(|one| &one.record).collect();
+    let records: Vec<&HistoryRecord> = log.emitted.iter().map(|emitted| &emitted.record).collect();
     // Record 0 is the configuration change that added the nodes.
-    assert_eq!(records[1].job(), Some(before.as_ref()), "it is what it was");
+    assert_eq!(records[1].job(), Some(before.as_ref()), "archived unchanged");
     assert_eq!((records[1].position, records[2].position), (1, 2));
     assert_eq!(records[2].revision, log.state.revision);
 }
 
 // covers: Q33
 #[test]
-fn what_another_job_waits_for_is_not_archived() {
+fn dependency_of_an_unfinished_job_is_not_archived() {
     let mut log = Log::new();
     let first = ended(&mut log);
     let mut next = new_job(1);
@@ -53,25 +53,25 @@ fn what_another_job_waits_for_is_not_archived() {
 }
 
 #[test]
-fn the_head_in_the_state_proves_every_record() {
+fn history_head_covers_every_record() {
     let mut log = Log::new();
     for _ in 0..3 {
         let job = ended(&mut log);
         archive(&mut log, &[job]);
     }
     let chain = |change: fn(usize, &mut Vec<u8>)| {
-        log.emitted.iter().enumerate().fold(HistoryHead::default(), |head, (i, one)| {
-            let mut encoded = one.encoded.clone();
+        log.emitted.iter().enumerate().fold(HistoryHead::default(), |head, (i, emitted)| {
+            let mut encoded = emitted.encoded.clone();
             change(i, &mut encoded);
             head.after(&encoded)
         })
     };
     assert_eq!(log.state.history, chain(|_, _| {}));
     assert_ne!(log.state.history, chain(|i, bytes| bytes[i] ^= u8::from(i == 1)));
-    for one in &log.emitted {
-        let decoded = HistoryRecord::decode(&one.encoded).expect("decodes");
-        assert_eq!(decoded, one.record);
-        assert_eq!(decoded.encode().expect("encodes"), one.encoded);
+    for emitted in &log.emitted {
+        let decoded = HistoryRecord::decode(&emitted.encoded).expect("decodes");
+        assert_eq!(decoded, emitted.record);
+        assert_eq!(decoded.encode().expect("encodes"), emitted.encoded);
     }
 }
 
@@ -83,9 +83,9 @@ fn finished_jobs_beyond_the_limit_go_to_the_history() {
     }
     log.submit(new_job(1));
     assert_eq!(log.state.jobs.len() - log.state.unfinished.len(), FINISHED_JOBS_MAX);
-    let gone: Vec<u64> =
-        log.emitted.iter().filter_map(|one| one.record.job()).map(|job| job.id.0).collect();
-    assert_eq!(gone, [1, 2, 3]);
+    let archived: Vec<u64> =
+        log.emitted.iter().filter_map(|emitted| emitted.record.job()).map(|job| job.id.0).collect();
+    assert_eq!(archived, [1, 2, 3]);
     assert_eq!(log.state.history.count, log.emitted.len() as u64);
 }
 
@@ -102,9 +102,9 @@ fn a_job_that_is_too_large_loses_its_log_first() {
     let result = Some("done".into());
     log.job(job, vec![JobFact::OpEnded { op_idx: 0, status, result, fault: None }]);
     archive(&mut log, &[job]);
-    let one = log.emitted.last().expect("the job");
-    assert!(one.encoded.len() < HISTORY_RECORD_BYTES_MAX);
-    let HistoryEvent::Job { job, cut } = &one.record.event else { panic!("a job") };
+    let emitted = log.emitted.last().expect("the job");
+    assert!(emitted.encoded.len() < HISTORY_RECORD_BYTES_MAX);
+    let HistoryEvent::Job { job, cut } = &emitted.record.event else { panic!("a job") };
     assert!(*cut && job.ops[0].log.is_empty());
     assert_eq!(job.ops[0].result, Some("done".into()));
 }

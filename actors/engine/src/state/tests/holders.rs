@@ -18,8 +18,8 @@ const LEADER: u8 = 1;
 fn candidates(n_nodes: u8) -> Log {
     let mut log = Log::new();
     // Nodes 2 and 3 of the sample cluster are not candidates, so replace them.
-    let first = [2, 3].map(|number| ConfigDelta::NodeRemove { node: node_id(number) });
-    log.config(first.to_vec());
+    let removals = [2, 3].map(|number| ConfigDelta::NodeRemove { node: node_id(number) });
+    log.config(removals.to_vec());
     for number in 2..=n_nodes {
         let node = Node { master_candidate: true, ..node(number) };
         log.config(vec![ConfigDelta::NodeAdd(Box::new(node))]);
@@ -48,37 +48,42 @@ fn said(numbers: &[u8]) -> BTreeMap<NodeUuid, LogHeld> {
     numbers.iter().map(|number| (node_id(*number), ready())).collect()
 }
 
-fn next(log: &Log, members: &Membership, said: &BTreeMap<NodeUuid, LogHeld>) -> Option<HolderStep> {
-    log.state.next_holder_step(node_id(LEADER), &HolderRequests::default(), members, said)
+fn next(
+    log: &Log,
+    members: &Membership,
+    reports: &BTreeMap<NodeUuid, LogHeld>,
+) -> Option<HolderStep> {
+    log.state.next_holder_step(node_id(LEADER), &HolderRequests::default(), members, reports)
 }
 
 /// Applies membership steps until none is left. Every step succeeds.
 fn settle(log: &Log, requests: &HolderRequests, mut members: Membership) -> Membership {
-    let said: BTreeMap<_, _> = log.state.nodes.keys().map(|node| (*node, ready())).collect();
+    let reports: BTreeMap<_, _> = log.state.nodes.keys().map(|node| (*node, ready())).collect();
     for _ in 0..100 {
-        let step = log.state.next_holder_step(node_id(LEADER), requests, &members, &said);
+        let step = log.state.next_holder_step(node_id(LEADER), requests, &members, &reports);
         let Some(step) = step else { return members };
         match step {
             HolderStep::Add(node) => {
                 assert!(!members.voters.contains(&node) && members.learners.insert(node));
             }
             HolderStep::Vote(voters) => {
-                let all: BTreeSet<_> = members.voters.union(&members.learners).copied().collect();
-                assert!(voters.is_subset(&all), "who does not hold the log cannot vote");
+                let all_members: BTreeSet<_> =
+                    members.voters.union(&members.learners).copied().collect();
+                assert!(voters.is_subset(&all_members), "only members can vote");
                 assert!(voters.len() % 2 == 1 && voters.contains(&node_id(LEADER)));
-                let learners = all.difference(&voters).copied().collect();
+                let learners = all_members.difference(&voters).copied().collect();
                 members = Membership { voters, learners, is_joint: false, ..members };
             }
             HolderStep::Remove(node) => assert!(members.learners.remove(&node)),
-            HolderStep::HandOver(node) => panic!("nobody wants {node} to lead"),
+            HolderStep::HandOver(node) => panic!("unexpected leadership transfer to {node}"),
         }
     }
-    panic!("it never settles");
+    panic!("the membership does not converge");
 }
 
 // covers: P30 P32
 #[test]
-fn a_candidate_holds_the_log_first_and_votes_then() {
+fn candidate_becomes_a_learner_before_it_votes() {
     let log = candidates(3);
     let alone = members(&[1], &[]);
     assert_eq!(next(&log, &alone, &said(&[])), None, "nobody is ready");
@@ -97,7 +102,7 @@ fn site(log: &mut Log, nodes: &[u8]) {
         name,
         Default::default(),
     )))]);
-    let assign = |it: &u8| ConfigDelta::NodeAssign { node: node_id(*it), group: uuid };
+    let assign = |number: &u8| ConfigDelta::NodeAssign { node: node_id(*number), group: uuid };
     log.config(nodes.iter().map(assign).collect());
 }
 
@@ -132,21 +137,21 @@ fn the_votes_spread_over_the_groups_and_then_stay() {
 }
 
 #[test]
-fn who_has_no_key_does_not_vote() {
+fn node_without_the_cluster_key_does_not_vote() {
     let log = candidates(3);
-    let mut said = said(&[2, 3]);
-    said.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
-    assert_eq!(next(&log, &members(&[1], &[2, 3]), &said), None);
+    let mut reports = said(&[2, 3]);
+    reports.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
+    assert_eq!(next(&log, &members(&[1], &[2, 3]), &reports), None);
 }
 
 #[test]
-fn a_voter_that_does_not_answer_stays_one() {
+fn unresponsive_voter_keeps_its_vote() {
     let log = candidates(3);
     assert_eq!(next(&log, &members(&[1, 2, 3], &[]), &said(&[2])), None);
 }
 
 #[test]
-fn a_change_that_was_begun_is_ended() {
+fn joint_consensus_is_completed() {
     let log = candidates(3);
     let joint = Membership { is_joint: true, ..members(&[1, 2, 3], &[]) };
     assert_eq!(next(&log, &joint, &said(&[])), Some(HolderStep::Vote(ids(&[1, 2, 3]))));
@@ -154,54 +159,58 @@ fn a_change_that_was_begun_is_ended() {
 
 // covers: P33
 #[test]
-fn who_leaves_loses_the_vote_then_the_log() {
+fn leaving_node_is_demoted_and_then_removed() {
     let log = candidates(3);
-    let all = members(&[1, 2, 3], &[]);
+    let all_voting = members(&[1, 2, 3], &[]);
     let requests = leaving(&[3]);
     let step = |members: &Membership| {
         log.state.next_holder_step(node_id(LEADER), &requests, members, &said(&[2, 3]))
     };
-    assert_eq!(step(&all), Some(HolderStep::Vote(ids(&[1]))));
+    assert_eq!(step(&all_voting), Some(HolderStep::Vote(ids(&[1]))));
     assert_eq!(step(&members(&[1], &[2, 3])), Some(HolderStep::Remove(node_id(3))));
     assert_eq!(step(&members(&[1], &[2])), None);
 }
 
 /// The next step if node `to` is requested as the leader.
-fn handing(log: &Log, to: u8, members: &Membership, said: &[u8]) -> Option<HolderStep> {
+fn handing(log: &Log, to: u8, members: &Membership, responding: &[u8]) -> Option<HolderStep> {
     let requests = HolderRequests { next: Some(node_id(to)), ..HolderRequests::default() };
-    log.state.next_holder_step(node_id(LEADER), &requests, members, &self::said(said))
+    log.state.next_holder_step(node_id(LEADER), &requests, members, &said(responding))
 }
 
 // covers: C13 P34
 #[test]
-fn who_is_to_lead_votes_first() {
+fn next_leader_becomes_a_voter_first() {
     let log = candidates(2);
-    let one = members(&[1], &[2]);
-    assert_eq!(handing(&log, 2, &one, &[]), None, "whether it has the key is not known");
-    assert_eq!(handing(&log, 2, &one, &[2]), Some(HolderStep::Vote(ids(&[1, 2]))));
-    let two = members(&[1, 2], &[]);
-    assert_eq!(handing(&log, 2, &two, &[2]), Some(HolderStep::HandOver(node_id(2))));
-    assert_eq!(next(&log, &two, &said(&[2])), Some(HolderStep::Vote(ids(&[1]))), "nobody asks");
+    let one_voter = members(&[1], &[2]);
+    assert_eq!(handing(&log, 2, &one_voter, &[]), None, "whether it has the key is not known");
+    assert_eq!(handing(&log, 2, &one_voter, &[2]), Some(HolderStep::Vote(ids(&[1, 2]))));
+    let two_voters = members(&[1, 2], &[]);
+    assert_eq!(handing(&log, 2, &two_voters, &[2]), Some(HolderStep::HandOver(node_id(2))));
+    assert_eq!(
+        next(&log, &two_voters, &said(&[2])),
+        Some(HolderStep::Vote(ids(&[1]))),
+        "nobody asks"
+    );
 }
 
 // covers: C13 P34
 #[test]
-fn who_is_no_candidate_never_leads_next() {
+fn leadership_is_only_transferred_to_another_candidate() {
     let log = candidates(3);
-    let all = members(&[1, 2, 3], &[]);
-    assert_eq!(handing(&log, 7, &all, &[2, 3]), None);
-    assert_eq!(handing(&log, 1, &all, &[2, 3]), None, "it leads already");
+    let all_voting = members(&[1, 2, 3], &[]);
+    assert_eq!(handing(&log, 7, &all_voting, &[2, 3]), None);
+    assert_eq!(handing(&log, 1, &all_voting, &[2, 3]), None, "it leads already");
 }
 
 // covers: P34
 #[test]
-fn a_leader_that_is_no_candidate_hands_over_to_one_that_answers() {
+fn demoted_leader_transfers_leadership_to_a_responsive_voter() {
     let mut log = candidates(4);
     let change = Box::new(NodeChange::role(NodeRole::Drained));
     log.config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
-    let step = |members: &Membership, answer: &[u8]| {
+    let step = |members: &Membership, responding: &[u8]| {
         let requests = HolderRequests::default();
-        log.state.next_holder_step(node_id(2), &requests, members, &said(answer))
+        log.state.next_holder_step(node_id(2), &requests, members, &said(responding))
     };
     let three = members(&[1, 2, 3], &[4]);
     assert_eq!(step(&three, &[]), None);
@@ -213,9 +222,9 @@ fn a_leader_that_has_lost_the_cluster_key_hands_over_to_one_that_has_it() {
     let log = candidates(3);
     let keyless = LogHeld { key: None, ..ready() };
     let with_leader = |others: &[u8]| {
-        let mut said = said(others);
-        said.insert(node_id(LEADER), keyless);
-        said
+        let mut reports = said(others);
+        reports.insert(node_id(LEADER), keyless);
+        reports
     };
     let three = members(&[1, 2, 3], &[]);
     assert_eq!(next(&log, &three, &with_leader(&[3])), Some(HolderStep::HandOver(node_id(3))));
@@ -237,16 +246,16 @@ fn witnesses(log: &mut Log, numbers: &[u8]) {
 }
 
 #[test]
-fn a_witness_makes_two_votes_three() {
+fn witness_is_the_third_voter_for_two_candidates() {
     let mut log = candidates(3);
     witnesses(&mut log, &[3]);
     // A witness never gets the cluster key.
-    let mut said = said(&[2]);
-    said.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
-    assert_eq!(next(&log, &members(&[1], &[2]), &said), Some(HolderStep::Add(node_id(3))));
-    let all = Some(HolderStep::Vote(ids(&[1, 2, 3])));
-    assert_eq!(next(&log, &members(&[1], &[2, 3]), &said), all);
-    assert_eq!(next(&log, &members(&[1], &[3]), &said), Some(HolderStep::Add(node_id(2))));
+    let mut reports = said(&[2]);
+    reports.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
+    assert_eq!(next(&log, &members(&[1], &[2]), &reports), Some(HolderStep::Add(node_id(3))));
+    let all_vote = Some(HolderStep::Vote(ids(&[1, 2, 3])));
+    assert_eq!(next(&log, &members(&[1], &[2, 3]), &reports), all_vote);
+    assert_eq!(next(&log, &members(&[1], &[3]), &reports), Some(HolderStep::Add(node_id(2))));
 }
 
 #[test]
@@ -265,18 +274,18 @@ fn witnesses_do_not_outvote_candidates() {
 fn a_witness_never_leads_next() {
     let mut log = candidates(3);
     witnesses(&mut log, &[3]);
-    let all = members(&[1, 2, 3], &[]);
-    assert_eq!(handing(&log, 3, &all, &[2, 3]), None);
+    let all_voting = members(&[1, 2, 3], &[]);
+    assert_eq!(handing(&log, 3, &all_voting, &[2, 3]), None);
     let change = Box::new(NodeChange::role(NodeRole::Drained));
     log.config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
     let requests = HolderRequests::default();
-    let step = log.state.next_holder_step(node_id(2), &requests, &all, &said(&[1, 3]));
-    assert_eq!(step, Some(HolderStep::HandOver(node_id(1))), "nor where the leader has to go");
+    let step = log.state.next_holder_step(node_id(2), &requests, &all_voting, &said(&[1, 3]));
+    assert_eq!(step, Some(HolderStep::HandOver(node_id(1))), "even if the leader must step down");
 }
 
 proptest! {
     #[test]
-    fn it_settles_from_anywhere(
+    fn membership_converges_from_any_start(
         n_nodes in 1_u8..12,
         voters in proptest::collection::btree_set(1_u8..14, 0..7),
         learners in proptest::collection::btree_set(1_u8..14, 0..7),
@@ -284,12 +293,12 @@ proptest! {
     ) {
         let log = candidates(n_nodes);
         let voters: Vec<u8> = voters.into_iter().chain([LEADER]).collect();
-        let learners: Vec<u8> = learners.into_iter().filter(|n| !voters.contains(n)).collect();
+        let learners: Vec<u8> = learners.into_iter().filter(|id| !voters.contains(id)).collect();
         let requests = leaving(&leaves.into_iter().collect::<Vec<_>>());
         let settled = settle(&log, &requests, members(&voters, &learners));
-        let held: BTreeSet<_> = settled.voters.union(&settled.learners).copied().collect();
-        prop_assert_eq!(&held, &log.state.wanted_holders(node_id(LEADER), &requests));
-        let most = held.len().min(VOTERS_MAX);
-        prop_assert_eq!(settled.voters.len(), if most % 2 == 0 { most - 1 } else { most });
+        let all_members: BTreeSet<_> = settled.voters.union(&settled.learners).copied().collect();
+        prop_assert_eq!(&all_members, &log.state.wanted_holders(node_id(LEADER), &requests));
+        let limit = all_members.len().min(VOTERS_MAX);
+        prop_assert_eq!(settled.voters.len(), if limit % 2 == 0 { limit - 1 } else { limit });
     }
 }

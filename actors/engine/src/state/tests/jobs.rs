@@ -46,7 +46,7 @@ fn done() -> StepResult {
 }
 
 #[test]
-fn a_job_that_has_ended_is_not_placed_anew() {
+fn finished_job_gets_no_new_attempt() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     log.apply(log.cancel_command(job));
@@ -104,7 +104,7 @@ fn the_oldest_answered_submissions_are_forgotten() {
 
 // covers: Q27
 #[test]
-fn a_full_queue_takes_no_job_more_and_none_of_a_batch_that_does_not_fit() {
+fn full_queue_rejects_jobs_and_batches_that_do_not_fit() {
     let mut log = Log::new();
     let almost = vec![new_job(1); UNFINISHED_JOBS_MAX - 1];
     assert!(matches!(log.apply(log.submit_command(1, almost)), Applied::Jobs(_)));
@@ -147,21 +147,21 @@ fn the_oldest_finished_jobs_are_forgotten_and_unfinished_ones_never() {
 }
 
 #[test]
-fn a_takeover_places_unfinished_jobs_anew_and_voids_what_the_old_leader_proposes() {
+fn takeover_starts_new_attempts_and_rejects_the_old_masters_entries() {
     let mut log = Log::new();
-    let gone = log.submit(new_job(1));
-    let open = log.submit(new_job(1));
-    log.apply(log.cancel_command(gone));
-    let late = log.job_command(open, vec![began(0)]);
-    let reign = log.take_over();
-    assert_eq!(reign, ReignId(log.state.revision.0));
-    assert_eq!(record(&log, open).attempt, JobAttempt(2));
-    assert_eq!(record(&log, gone).attempt, JobAttempt(1));
+    let finished = log.submit(new_job(1));
+    let unfinished = log.submit(new_job(1));
+    log.apply(log.cancel_command(finished));
+    let late = log.job_command(unfinished, vec![began(0)]);
+    let term = log.take_over();
+    assert_eq!(term, ReignId(log.state.revision.0));
+    assert_eq!(record(&log, unfinished).attempt, JobAttempt(2));
+    assert_eq!(record(&log, finished).attempt, JobAttempt(1));
     assert_eq!(log.refused(late).code, FaultCode::StaleToken);
 }
 
 #[test]
-fn placing_a_job_anew_voids_what_the_old_placement_proposes() {
+fn new_attempt_rejects_entries_of_the_old_attempt() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let late = log.job_command(job, vec![began(0)]);
@@ -187,7 +187,7 @@ fn a_job_that_has_not_begun_is_canceled_at_once() {
 
 // covers: Q34 Q35
 #[test]
-fn a_job_that_runs_is_told_to_stop_and_goes_on() {
+fn canceling_a_running_job_only_sets_its_flag() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     log.job(job, vec![began(0)]);
@@ -210,7 +210,7 @@ fn a_job_between_two_opcodes_is_asked_to_stop() {
 }
 
 #[test]
-fn what_has_ended_or_never_was_cannot_be_canceled() {
+fn finished_or_unknown_job_cannot_be_canceled() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
@@ -221,7 +221,7 @@ fn what_has_ended_or_never_was_cannot_be_canceled() {
 
 // covers: Q21
 #[test]
-fn an_opcode_that_fails_ends_those_behind_it() {
+fn failed_opcode_fails_the_remaining_opcodes() {
     let mut log = Log::new();
     let job = log.submit(new_job(3));
     log.job(job, vec![began(0), ended(0, JobStatus::Success)]);
@@ -248,7 +248,7 @@ fn a_job_that_has_ended_holds_no_locks_and_keeps_no_plan() {
 }
 
 #[test]
-fn an_answer_of_null_is_no_answer() {
+fn null_result_is_stored_as_none() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let result = Some(serde_json::Value::Null);
@@ -283,7 +283,7 @@ fn steps_are_numbered_without_gaps_and_bounded() {
 }
 
 #[test]
-fn a_fact_about_an_opcode_or_step_that_is_not_there_is_refused() {
+fn fact_about_an_unknown_job_opcode_or_step_is_rejected() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let entry = log.job_command(job, vec![began(1)]);
@@ -309,7 +309,7 @@ fn unwinding(log: &mut Log) -> JobId {
 }
 
 #[test]
-fn a_change_of_the_configuration_is_taken_back_once_with_the_end_of_its_undo() {
+fn config_change_is_rolled_back_once_when_its_undo_ends() {
     let mut log = Log::new();
     let job = unwinding(&mut log);
     let undone = JobFact::UndoEnded { op_idx: 0, seq: 0, result: done() };
@@ -317,7 +317,7 @@ fn a_change_of_the_configuration_is_taken_back_once_with_the_end_of_its_undo() {
     assert!(log.state.instances.is_empty());
     log.config(vec![ConfigDelta::InstanceAdd(Box::new(instance(1)))]);
     log.job(job, vec![undone]);
-    assert!(log.state.instances.contains_key(&instance_id(1)), "taken back twice");
+    assert!(log.state.instances.contains_key(&instance_id(1)), "rolled back twice");
 }
 
 #[test]
@@ -367,15 +367,21 @@ fn all_jobs_below_the_lowest_unfinished_one_are_settled() {
 
 /// A job whose client never received its id must not start.
 #[test]
-fn only_a_job_that_nobody_was_told_of_expires() {
+fn only_unacknowledged_queued_jobs_expire() {
     let mut log = Log::new();
-    let [told, begun, silent] = [1, 2, 3].map(|_| log.submit(new_job(1)));
-    log.apply(Command::Acknowledge { reign: log.reign(), jobs: vec![told] });
-    log.job(begun, vec![began(0)]);
-    let due = Command::Expire { reign: log.reign(), jobs: vec![told, begun, silent, JobId(99)] };
-    assert_eq!(log.apply(due), Applied::Jobs(vec![silent]));
-    assert_eq!(statuses(&log, told), [JobStatus::Queued]);
-    assert_eq!(statuses(&log, begun), [JobStatus::Running]);
-    assert_eq!(statuses(&log, silent), [JobStatus::Canceled]);
-    assert!(record(&log, silent).end.is_some() && !log.state.unfinished.contains(&silent));
+    let [acknowledged, running, unacknowledged] = [1, 2, 3].map(|_| log.submit(new_job(1)));
+    log.apply(Command::Acknowledge { reign: log.reign(), jobs: vec![acknowledged] });
+    log.job(running, vec![began(0)]);
+    let expire = Command::Expire {
+        reign: log.reign(),
+        jobs: vec![acknowledged, running, unacknowledged, JobId(99)],
+    };
+    assert_eq!(log.apply(expire), Applied::Jobs(vec![unacknowledged]));
+    assert_eq!(statuses(&log, acknowledged), [JobStatus::Queued]);
+    assert_eq!(statuses(&log, running), [JobStatus::Running]);
+    assert_eq!(statuses(&log, unacknowledged), [JobStatus::Canceled]);
+    assert!(
+        record(&log, unacknowledged).end.is_some()
+            && !log.state.unfinished.contains(&unacknowledged)
+    );
 }

@@ -32,7 +32,7 @@ fn the_level_rises_one_at_a_time() {
 }
 
 #[test]
-fn a_leader_that_was_replaced_raises_nothing() {
+fn former_master_cannot_raise_the_level() {
     let mut log = at_level(2);
     let command = raise(&log, 3);
     log.take_over();
@@ -48,12 +48,12 @@ fn a_level_does_not_rise_before_there_is_a_cluster() {
 
 #[cfg(feature = "next-version")]
 #[test]
-fn what_belongs_to_a_later_level_is_refused_and_says_who_is_to_be_upgraded() {
+fn command_of_a_higher_level_is_rejected_with_an_upgrade_hint() {
     use crate::state::NEXT_LEVEL;
     let mut log = at_level(STATE_LEVEL);
     let command = Command::Trial { reign: log.reign(), value: 3 };
-    let refused = log.state.check_level(&command).expect_err("too early");
-    assert_eq!((refused.needs, refused.level), (NEXT_LEVEL, STATE_LEVEL));
+    let error = log.state.check_level(&command).expect_err("too early");
+    assert_eq!((error.needs, error.level), (NEXT_LEVEL, STATE_LEVEL));
     let fault = log.refused(command.clone());
     assert_eq!(fault.code, FaultCode::WrongState);
     assert!(fault.message.contains("nodes that hold the log"), "{}", fault.message);
@@ -78,7 +78,7 @@ fn known(answers: &[(u8, Option<(u32, u32)>)]) -> BTreeMap<NodeUuid, Option<Leve
 }
 
 #[test]
-fn the_level_rises_only_when_everybody_knows_the_next_one() {
+fn level_rises_only_when_all_members_support_the_next_one() {
     let new = Some((1, 6));
     let all_new = known(&[(1, new), (2, new), (3, new)]);
     assert_eq!(next(4, &all_new), LevelDecision::Raise { to: 5 });
@@ -86,18 +86,18 @@ fn the_level_rises_only_when_everybody_knows_the_next_one() {
     let one_old = known(&[(1, new), (2, Some((1, 4))), (3, new)]);
     let by = vec![node_id(2)];
     assert_eq!(next(4, &one_old), LevelDecision::Held { newest: 6, by: by.clone() });
-    assert_eq!(next(3, &one_old), LevelDecision::Raise { to: 4 }, "what all know is reached");
+    assert_eq!(next(3, &one_old), LevelDecision::Raise { to: 4 }, "all members support level 4");
     let one_silent = known(&[(1, new), (2, None), (3, new)]);
     assert_eq!(next(4, &one_silent), LevelDecision::Held { newest: 6, by });
 }
 
 #[test]
-fn nobody_is_blamed_while_nobody_knows_more() {
+fn unresponsive_member_is_no_blocker_if_no_newer_level_exists() {
     assert_eq!(next(4, &known(&[(1, Some((1, 4))), (2, None)])), LevelDecision::Newest);
 }
 
 #[test]
-fn a_program_that_does_not_know_the_next_level_any_more_holds_it_back() {
+fn member_that_dropped_support_for_the_next_level_blocks_it() {
     let skips = known(&[(1, Some((5, 9)))]);
     assert_eq!(next(2, &skips), LevelDecision::Held { newest: 9, by: vec![node_id(1)] });
 }

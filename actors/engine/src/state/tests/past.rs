@@ -50,7 +50,8 @@ fn a_change_is_described_by_its_fields() {
     log.config(vec![change(InstanceChange::AdminState(AdminState::Offline))]);
     let last = last_change(&mut log);
     let described = log.state.describe(&last).expect("compared");
-    let fields: Vec<_> = described.iter().map(|it| (it.field.as_str(), &it.after)).collect();
+    let fields: Vec<_> =
+        described.iter().map(|difference| (difference.field.as_str(), &difference.after)).collect();
     assert_eq!(fields, [("admin_state", &json!("offline"))]);
 }
 

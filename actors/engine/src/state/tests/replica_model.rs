@@ -84,7 +84,9 @@ struct Replication {
 
 impl World {
     fn invalidate_reports(&mut self) {
-        self.in_flight.iter_mut().flatten().for_each(|report| report.is_obsolete = true);
+        for report in self.in_flight.iter_mut().flatten() {
+            report.is_obsolete = true;
+        }
     }
 
     fn forget_requests(&mut self, side: usize) {
@@ -153,9 +155,12 @@ impl Model for Replication {
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
         let mut allow = |is_possible: bool, action| actions.extend(is_possible.then_some(action));
         let may_fail = world.n_faults < FAULTS_MAX;
-        let are_waiting =
-            world.replicas.iter().all(|one| one.role != Role::Off && !one.believes_connected);
-        let is_split = world.replicas.iter().all(|one| one.is_ahead || one.role == Role::Primary);
+        let are_waiting = world
+            .replicas
+            .iter()
+            .all(|replica| replica.role != Role::Off && !replica.believes_connected);
+        let is_split =
+            world.replicas.iter().all(|replica| replica.is_ahead || replica.role == Role::Primary);
         allow(may_fail && world.is_link_up, Action::CutLink);
         allow(are_waiting && !is_split, Action::Resync);
         for (side, replica) in world.replicas.iter().enumerate() {

@@ -27,31 +27,35 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
     let change = prop_oneof![
         prop_oneof![Just(AdminState::Up), Just(AdminState::Down), Just(AdminState::Offline)]
             .prop_map(InstanceChange::AdminState),
-        epoch.clone().prop_map(|e| {
+        epoch.clone().prop_map(|epoch| {
             let open =
-                gantry_model::config::OpenMigration { epoch: RunEpoch(e), target: node_id(2) };
+                gantry_model::config::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
             InstanceChange::BeginMigration(open)
         }),
-        (epoch, any::<bool>())
-            .prop_map(|(e, remember)| InstanceChange::Start { epoch: RunEpoch(e), remember }),
+        (epoch, any::<bool>()).prop_map(|(epoch, remember)| InstanceChange::Start {
+            epoch: RunEpoch(epoch),
+            remember
+        }),
     ];
     prop_oneof![
-        1 => number.clone().prop_map(|n| ConfigDelta::NodeAdd(Box::new(node(n)))),
-        1 => number.clone().prop_map(|n| ConfigDelta::NodeRemove { node: node_id(n) }),
+        1 => number.clone().prop_map(|number| ConfigDelta::NodeAdd(Box::new(node(number)))),
+        1 => number.clone().prop_map(|number| ConfigDelta::NodeRemove { node: node_id(number) }),
         1 => ("[ab]", 1_000..1_060_u64)
             .prop_map(|(secret, at)| ConfigDelta::TokenIssue(token(&secret, Timestamp(at)))),
         1 => ("[ab]", "[xy]").prop_map(|(secret_hash, key_hash)| {
             ConfigDelta::TokenRedeem { secret_hash, key_hash }
         }),
-        3 => (number.clone(), number.clone()).prop_map(|(n, on)| {
-            let mut instance = instance(n);
-            instance.primary = node_id(on);
+        3 => (number.clone(), number.clone()).prop_map(|(number, primary)| {
+            let mut instance = instance(number);
+            instance.primary = node_id(primary);
             ConfigDelta::InstanceAdd(Box::new(instance))
         }),
-        1 => number.clone().prop_map(|n| ConfigDelta::InstanceRemove { instance: instance_id(n) }),
-        3 => (number, proptest::option::of(1..4_u64), change).prop_map(|(n, expected, change)| {
+        1 => number.clone().prop_map(|number| {
+            ConfigDelta::InstanceRemove { instance: instance_id(number) }
+        }),
+        3 => (number, proptest::option::of(1..4_u64), change).prop_map(|(id, expected, change)| {
             let expected = expected.map(Serial);
-            ConfigDelta::InstanceChange { instance: instance_id(n), expected, change }
+            ConfigDelta::InstanceChange { instance: instance_id(id), expected, change }
         }),
     ]
 }
@@ -75,7 +79,11 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
     let seq = 0..3_u32;
     let fault = || Fault::new(FaultCode::WrongState, "no");
     prop_oneof![
-        any::<bool>().prop_map(|some| JobFact::Locks(if some { held() } else { Vec::new() })),
+        any::<bool>().prop_map(|has_locks| JobFact::Locks(if has_locks {
+            held()
+        } else {
+            Vec::new()
+        })),
         op_idx.clone().prop_map(began),
         op_idx.clone().prop_map(|op_idx| JobFact::log(
             op_idx,
@@ -97,13 +105,13 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
             seq,
             result
         }),
-        (op_idx, 0..4_u8).prop_map(move |(op_idx, how)| {
-            let (status, fault) = match how {
+        (op_idx, 0..4_u8).prop_map(move |(op_idx, outcome)| {
+            let (status, fault) = match outcome {
                 0 => (JobStatus::Error, Some(fault())),
                 1 => (JobStatus::Canceled, Some(fault())),
                 _ => (JobStatus::Success, None),
             };
-            let result = (how == 3).then_some(serde_json::Value::Null);
+            let result = (outcome == 3).then_some(serde_json::Value::Null);
             JobFact::OpEnded { op_idx, status, result, fault }
         }),
     ]
@@ -116,13 +124,15 @@ fn any_sight() -> impl Strategy<Value = GuestSeen> {
         Just(GuestState::Shutdown)
     ];
     let guest = proptest::option::of((state, (0..3_u64).prop_map(RunEpoch)));
-    (1..5_u8, 1..4_u8, guest, any::<Option<bool>>()).prop_map(|(n, on, guest, end)| GuestSeen {
-        node_booted: Timestamp(0),
-        instance: instance_id(n),
-        node: node_id(on),
-        guest,
-        end: end.map(|is_ordered| GuestEnd { signal: Some(9), is_ordered }),
-        at: Timestamp(7),
+    (1..5_u8, 1..4_u8, guest, any::<Option<bool>>()).prop_map(|(number, primary, guest, end)| {
+        GuestSeen {
+            node_booted: Timestamp(0),
+            instance: instance_id(number),
+            node: node_id(primary),
+            guest,
+            end: end.map(|is_ordered| GuestEnd { signal: Some(9), is_ordered }),
+            at: Timestamp(7),
+        }
     })
 }
 
@@ -132,7 +142,7 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
     let attempt = JobAttempt(0);
     let job = (1..6_u64).prop_map(JobId);
     let command = prop_oneof![
-        1 => (1..4_u8).prop_map(|n| Command::TakeOver { node: node_id(n) }),
+        1 => (1..4_u8).prop_map(|number| Command::TakeOver { node: node_id(number) }),
         4 => (0..6_u64, vec(1..4_usize, 0..3)).prop_map(move |(request, jobs)| Command::Submit {
             reign,
             request: request_id(request),
@@ -159,9 +169,9 @@ fn any_command() -> impl Strategy<Value = (Command, bool)> {
 }
 
 /// Sets the command's master term, or its job attempt, to the current or the previous value.
-fn fenced(state: &ClusterState, mut command: Command, present: bool) -> Command {
-    let less = u64::from(!present);
-    let now = ReignId(state.reign.0 - less);
+fn fenced(state: &ClusterState, mut command: Command, is_current: bool) -> Command {
+    let lag = u64::from(!is_current);
+    let term = ReignId(state.reign.0 - lag);
     match &mut command {
         Command::Submit { reign, .. }
         | Command::Place { reign, .. }
@@ -172,14 +182,14 @@ fn fenced(state: &ClusterState, mut command: Command, present: bool) -> Command 
         | Command::RaiseLevel { reign, .. }
         | Command::Acknowledge { reign, .. }
         | Command::Expire { reign, .. }
-        | Command::Archive { reign, .. } => *reign = now,
+        | Command::Archive { reign, .. } => *reign = term,
         Command::Job(entry) => {
             entry.reign = state.reign;
             let known = state.jobs.get(&entry.job).map_or(JobAttempt(1), |job| job.attempt);
-            entry.attempt = JobAttempt(known.0 - less);
+            entry.attempt = JobAttempt(known.0 - lag);
         }
         #[cfg(feature = "next-version")]
-        Command::Trial { reign, .. } => *reign = now,
+        Command::Trial { reign, .. } => *reign = term,
         Command::Init(_) | Command::TakeOver { .. } => {}
     }
     command
@@ -187,8 +197,8 @@ fn fenced(state: &ClusterState, mut command: Command, present: bool) -> Command 
 
 fn run(commands: Vec<(Command, bool)>) -> Log {
     let mut log = Log::new();
-    for (command, present) in commands {
-        let command = fenced(&log.state, command, present);
+    for (command, is_current) in commands {
+        let command = fenced(&log.state, command, is_current);
         let mut before = log.state.clone();
         if let Applied::Refused(_) = log.apply(command) {
             before.revision = log.state.revision;
@@ -211,7 +221,7 @@ fn check(state: &ClusterState) {
         assert!(job.id <= state.last_job);
         let serials: Vec<u64> =
             job.ops.iter().flat_map(|op| &op.log).map(|line| line.serial).collect();
-        assert_eq!(serials.len() as u64, job.log_serial(), "a serial is missing or twice");
+        assert_eq!(serials.len() as u64, job.log_serial(), "a serial is missing or duplicated");
     }
     assert_eq!(state.nodes.len(), state.node_names.len());
     for (name, uuid) in &state.node_names {
@@ -219,12 +229,12 @@ fn check(state: &ClusterState) {
     }
     assert_eq!(state.instances.len(), state.instance_names.len());
     for instance in state.guests.keys() {
-        assert!(state.instances.contains_key(instance), "a transition of nobody");
+        assert!(state.instances.contains_key(instance), "a transition of an unknown instance");
     }
     for (name, uuid) in &state.instance_names {
         let instance = state.instances.get(uuid).expect("named instances exist");
         assert_eq!(&instance.name, name);
-        assert!(state.nodes.contains_key(&instance.primary), "{name} lives nowhere");
+        assert!(state.nodes.contains_key(&instance.primary), "{name} has an unknown primary");
     }
     assert!(state.requests.keys().eq({
         let mut requests: Vec<_> = state.request_order.values().collect();
@@ -260,7 +270,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_is_the_state(commands in vec(any_command(), 1..COMMANDS)) {
+    fn snapshot_round_trips(commands in vec(any_command(), 1..COMMANDS)) {
         let state = run(commands).state;
         let bytes = gantry_wire::encode(&state).expect("a state can be encoded");
         let restored: ClusterState = gantry_wire::decode(&bytes).expect("and decoded");
@@ -270,26 +280,26 @@ proptest! {
 }
 
 #[test]
-fn the_hash_does_not_depend_on_the_order_in_which_things_came() {
+fn hash_does_not_depend_on_insertion_order() {
     let add = |n| vec![ConfigDelta::InstanceAdd(Box::new(instance(n)))];
-    let mut one = Log::new();
-    let mut other = Log::new();
+    let mut ascending = Log::new();
+    let mut descending = Log::new();
     for n in 1..=200 {
-        one.config(add(n));
-        other.config(add(201 - n));
+        ascending.config(add(n));
+        descending.config(add(201 - n));
     }
     // The history records the order, so it is bound to differ.
-    other.state.history = one.state.history.clone();
-    assert_eq!(one.state, other.state);
-    assert_eq!(one.state.hash().expect("hashes"), other.state.hash().expect("hashes"));
+    descending.state.history = ascending.state.history.clone();
+    assert_eq!(ascending.state, descending.state);
+    assert_eq!(ascending.state.hash().expect("hashes"), descending.state.hash().expect("hashes"));
 }
 
 #[test]
 fn the_hash_tells_states_apart() {
-    let one = Log::new().state;
-    let mut other = one.clone();
-    other.destroyed = true;
-    assert_ne!(one.hash().expect("hashes"), other.hash().expect("hashes"));
+    let original = Log::new().state;
+    let mut modified = original.clone();
+    modified.destroyed = true;
+    assert_ne!(original.hash().expect("hashes"), modified.hash().expect("hashes"));
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     let before = log.state.clone();

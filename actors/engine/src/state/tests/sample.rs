@@ -175,7 +175,7 @@ impl Log {
             InitCluster { cluster: cluster(), group: group(), node: node(1), level: STATE_LEVEL };
         assert_eq!(log.apply(Command::Init(Box::new(init))), Applied::Done);
         log.take_over();
-        let nodes = [2, 3].map(|n| ConfigDelta::NodeAdd(Box::new(node(n))));
+        let nodes = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
         log.config(nodes.to_vec());
         log
     }
@@ -206,8 +206,8 @@ impl Log {
 
     pub(crate) fn take_over(&mut self) -> ReignId {
         match self.apply(Command::TakeOver { node: node_id(1) }) {
-            Applied::Reign(reign) => reign,
-            other => panic!("no reign: {other:?}"),
+            Applied::Reign(term) => term,
+            other => panic!("the takeover failed: {other:?}"),
         }
     }
 

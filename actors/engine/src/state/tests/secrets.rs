@@ -66,7 +66,7 @@ fn submit(log: &mut Log, request: u64) -> (SecretName, JobId) {
 
 // covers: Q13 P14
 #[test]
-fn a_secret_of_a_job_is_gone_with_its_end() {
+fn job_secret_is_erased_when_the_job_ends() {
     let mut log = keyed();
     let (name, id) = submit(&mut log, 7);
     assert!(log.state.secrets.contains_key(&name));
@@ -79,7 +79,7 @@ fn a_secret_of_a_job_is_gone_with_its_end() {
 }
 
 #[test]
-fn a_repeated_submission_brings_no_secret_back() {
+fn retried_submission_does_not_restore_the_secret() {
     let mut log = keyed();
     let (name, id) = submit(&mut log, 7);
     log.apply(log.cancel_command(id));
@@ -89,7 +89,7 @@ fn a_repeated_submission_brings_no_secret_back() {
 }
 
 #[test]
-fn another_cluster_key_reaches_the_secrets_of_jobs() {
+fn key_rotation_must_include_job_secrets() {
     let mut log = keyed();
     let (name, _) = submit(&mut log, 7);
     let rotate = |names: Vec<SecretName>| {
@@ -97,22 +97,22 @@ fn another_cluster_key_reaches_the_secrets_of_jobs() {
         let change = TrustChange::KeyRotate { expected: KeyGeneration(1), secrets };
         vec![ConfigDelta::Trust(Box::new(change))]
     };
-    let authority = SecretName::authority("old");
-    let forgetful = log.config_command(rotate(vec![authority.clone()]));
-    assert!(log.refused(forgetful).message.contains("is not sealed with the new key"));
-    log.config(rotate(vec![authority, name.clone()]));
+    let ca_key = SecretName::authority("old");
+    let incomplete = log.config_command(rotate(vec![ca_key.clone()]));
+    assert!(log.refused(incomplete).message.contains("is not sealed with the new key"));
+    log.config(rotate(vec![ca_key, name.clone()]));
     assert_eq!(log.state.secrets[&name].generation, KeyGeneration(2));
 }
 
 #[test]
-fn a_job_cannot_name_a_secret_that_it_did_not_bring() {
+fn job_cannot_refer_to_a_secret_from_outside_its_submission() {
     let mut log = keyed();
     let theft = log.submit_command(7, vec![named(&SecretName::authority("old"))]);
     assert_eq!(log.refused(theft).code, FaultCode::WrongInput);
 }
 
 #[test]
-fn a_secret_under_another_key_refuses_the_submission() {
+fn submission_sealed_with_another_key_is_rejected_as_retryable() {
     let mut log = keyed();
     let (_, command) = submission(&log, 7, 2);
     let fault = log.refused(command);

@@ -19,9 +19,9 @@ fn with_instance() -> Log {
 
 // covers: S197 S199 S201
 #[test]
-fn every_kind_of_object_gets_and_loses_tags_and_counts_it() {
+fn tag_changes_apply_to_every_object_kind_and_bump_the_serial() {
     let mut log = with_instance();
-    let of = |log: &Log, object| match object {
+    let tags_and_serial = |log: &Log, object| match object {
         Tagged::Cluster => {
             let cluster = log.state.cluster.as_ref().expect("there");
             (cluster.tags.clone(), cluster.serial.0)
@@ -45,17 +45,20 @@ fn every_kind_of_object_gets_and_loses_tags_and_counts_it() {
         Tagged::Nodegroup(group().uuid),
         Tagged::Instance(instance_id(1)),
     ] {
-        let (_, before) = of(&log, object);
+        let (_, before) = tags_and_serial(&log, object);
         log.config(vec![tags(object, &["b", "a", "c"], &[])]);
-        assert_eq!(of(&log, object), (vec!["a".into(), "b".into(), "c".into()], before + 1));
+        assert_eq!(
+            tags_and_serial(&log, object),
+            (vec!["a".into(), "b".into(), "c".into()], before + 1)
+        );
         log.config(vec![tags(object, &[], &["b", "never:there"])]);
-        assert_eq!(of(&log, object), (vec!["a".into(), "c".into()], before + 2));
+        assert_eq!(tags_and_serial(&log, object), (vec!["a".into(), "c".into()], before + 2));
     }
 }
 
 // covers: S198
 #[test]
-fn too_many_are_refused_and_change_nothing() {
+fn too_many_tags_are_rejected() {
     let mut log = with_instance();
     let many: Vec<String> = (0..TAGS_MAX).map(|n| format!("t{n}")).collect();
     let object = Tagged::Instance(instance_id(1));
@@ -67,7 +70,7 @@ fn too_many_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn what_is_gone_has_no_tags() {
+fn unknown_objects_cannot_be_tagged() {
     let mut log = Log::new();
     for object in [Tagged::Node(node_id(99)), Tagged::Instance(instance_id(1))] {
         let fault = log.refused(log.config_command(vec![tags(object, &["a"], &[])]));

@@ -33,16 +33,16 @@ fn ended(is_ordered: bool) -> GuestSeen {
     GuestSeen { end: Some(GuestEnd { signal: Some(15), is_ordered }), ..seen(None) }
 }
 
-fn tell(log: &mut Log, all: Vec<GuestSeen>) -> Option<TransitionCause> {
+fn tell(log: &mut Log, reports: Vec<GuestSeen>) -> Option<TransitionCause> {
     let before = log.state.last_transition(instance_id(1)).copied();
-    let command = Command::Transitions { reign: log.reign(), seen: all };
+    let command = Command::Transitions { reign: log.reign(), seen: reports };
     assert_eq!(log.apply(command), Applied::Done);
-    let now = log.state.last_transition(instance_id(1)).copied();
-    now.filter(|now| before.as_ref() != Some(now)).map(|now| now.cause)
+    let after = log.state.last_transition(instance_id(1)).copied();
+    after.filter(|after| before.as_ref() != Some(after)).map(|after| after.cause)
 }
 
 #[test]
-fn a_guest_that_died_before_anybody_had_looked_is_known_to_have_died() {
+fn guest_that_died_before_it_was_observed_is_recorded_as_died() {
     let mut log = with_instance(AdminState::Up);
     let change = InstanceChange::Start { epoch: RunEpoch(1), remember: true };
     let instance = instance_id(1);
@@ -55,11 +55,11 @@ fn a_guest_that_died_before_anybody_had_looked_is_known_to_have_died() {
 
 // covers: S63
 #[test]
-fn a_cause_follows_from_what_was_before() {
+fn cause_depends_on_the_previous_state() {
     use TransitionCause::{
         Adopted, Died, Paused as WasPaused, Resumed, Started, Stopped, UserDown,
     };
-    let life = [
+    let timeline = [
         (None, None),
         (Some((Running, 1)), Some(Started)),
         (Some((Running, 1)), None),
@@ -75,7 +75,7 @@ fn a_cause_follows_from_what_was_before() {
         (Some((Running, 3)), Some(Started)),
     ];
     let mut log = with_instance(AdminState::Up);
-    for (i, (guest, cause)) in life.into_iter().enumerate() {
+    for (i, (guest, cause)) in timeline.into_iter().enumerate() {
         assert_eq!(tell(&mut log, vec![seen(guest)]), cause, "{i}");
     }
     let mut log = with_instance(AdminState::Down);
@@ -84,7 +84,7 @@ fn a_cause_follows_from_what_was_before() {
 }
 
 #[test]
-fn a_guest_that_was_stopped_did_not_die_though_it_is_wanted_again() {
+fn requested_exit_is_a_stop_even_if_the_instance_should_run() {
     let mut log = with_instance(AdminState::Up);
     for (was_ordered, cause) in [(true, TransitionCause::Stopped), (false, TransitionCause::Died)] {
         tell(&mut log, vec![seen(Some((Running, 1)))]);
@@ -93,36 +93,36 @@ fn a_guest_that_was_stopped_did_not_die_though_it_is_wanted_again() {
 }
 
 #[test]
-fn every_change_has_a_revision_and_stands_in_the_history() {
+fn every_transition_has_a_revision_and_a_history_record() {
     let mut log = with_instance(AdminState::Up);
     tell(&mut log, vec![seen(Some((Running, 1)))]);
     let transition = *log.state.last_transition(instance_id(1)).expect("seen");
     assert_eq!(transition.revision, log.state.revision);
     assert_eq!(transition.since, Timestamp(77));
     let event = HistoryEvent::Guest { instance: instance_id(1), transition };
-    assert_eq!(log.emitted.last().map(|one| &one.record.event), Some(&event));
+    assert_eq!(log.emitted.last().map(|emitted| &emitted.record.event), Some(&event));
     log.emitted.clear();
     tell(&mut log, vec![seen(Some((Running, 1)))]);
     assert_eq!(log.emitted, [], "nothing changed");
 }
 
 #[test]
-fn what_a_stranger_says_and_of_whom_nobody_knows_is_left_out() {
+fn reports_from_other_nodes_or_about_unknown_instances_are_ignored() {
     let mut log = with_instance(AdminState::Up);
-    let stranger = GuestSeen { node: node_id(2), ..seen(Some((Running, 1))) };
-    let nobody = GuestSeen {
+    let wrong_node = GuestSeen { node: node_id(2), ..seen(Some((Running, 1))) };
+    let unknown_instance = GuestSeen {
         node_booted: Timestamp(0),
         instance: instance_id(9),
         ..seen(Some((Running, 1)))
     };
-    assert_eq!(tell(&mut log, vec![stranger, nobody]), None);
+    assert_eq!(tell(&mut log, vec![wrong_node, unknown_instance]), None);
     assert!(log.state.guests.is_empty());
     let many = vec![seen(None); TRANSITIONS_MAX + 1];
     log.refused(Command::Transitions { reign: log.reign(), seen: many });
 }
 
 #[test]
-fn an_instance_that_goes_takes_its_transition_with_it() {
+fn removing_an_instance_removes_its_transitions() {
     let mut log = with_instance(AdminState::Up);
     tell(&mut log, vec![seen(Some((Running, 1)))]);
     log.config(vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }]);

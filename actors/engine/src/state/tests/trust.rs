@@ -73,7 +73,7 @@ fn published(log: &Log) -> &str {
 }
 
 #[test]
-fn a_secret_must_be_sealed_with_the_present_key() {
+fn secret_must_be_sealed_with_the_current_key() {
     let mut log = Log::new();
     let fault = log.refused(log.config_command(delta(set("x", 0))));
     assert_eq!(fault.code, FaultCode::WrongState, "nothing is sealed before there is a key");
@@ -88,7 +88,7 @@ fn a_secret_must_be_sealed_with_the_present_key() {
 }
 
 #[test]
-fn another_key_seals_every_secret_or_is_refused() {
+fn key_rotation_must_reseal_every_secret() {
     let mut log = Log::new();
     log.config(delta(rotate(0, &[])));
     log.config(delta(set("x", 1)));
@@ -107,20 +107,20 @@ fn another_key_seals_every_secret_or_is_refused() {
 }
 
 #[test]
-fn an_authority_signs_only_with_a_key_in_the_log() {
+fn ca_can_sign_only_if_its_key_is_in_the_state() {
     let mut log = Log::new();
-    let found = delta(TrustChange::AuthorityFound(authority("old")));
-    log.refused(log.config_command(found.clone()));
+    let create = delta(TrustChange::AuthorityFound(authority("old")));
+    log.refused(log.config_command(create.clone()));
     log.config(delta(rotate(0, &[SecretName::authority("old")])));
-    log.config(found.clone());
+    log.config(create.clone());
     assert_eq!(published(&log), "<old>");
-    assert_eq!(log.refused(log.config_command(found)).code, FaultCode::AlreadyExists);
+    assert_eq!(log.refused(log.config_command(create)).code, FaultCode::AlreadyExists);
     let switch = TrustChange::AuthoritySwitch { fingerprint: "unknown".into() };
     assert_eq!(log.refused(log.config_command(delta(switch))).code, FaultCode::UnknownEntity);
 }
 
 #[test]
-fn while_one_authority_replaces_the_other_both_are_believed() {
+fn both_cas_are_trusted_during_a_rotation() {
     let mut log = switched();
     assert_eq!(published(&log), "<new><old>");
     let another = authority("third");
@@ -131,7 +131,7 @@ fn while_one_authority_replaces_the_other_both_are_believed() {
 }
 
 #[test]
-fn a_rotation_that_is_taken_back_leaves_nothing() {
+fn rolled_back_ca_rotation_leaves_no_trace() {
     let before = founded().state;
     let mut log = switched();
     log.config(delta(TrustChange::AuthoritySwitch { fingerprint: "old".into() }));
@@ -146,7 +146,7 @@ fn a_rotation_that_is_taken_back_leaves_nothing() {
 }
 
 #[test]
-fn the_old_authority_is_gone_with_the_last_node_that_needed_it() {
+fn old_ca_is_forgotten_when_no_node_needs_it() {
     let mut log = switched();
     log.config(delta(retire(&[2, 3, 9])));
     let retiring = log.state.trust.retiring.clone().expect("two nodes are left");
@@ -161,15 +161,15 @@ fn the_old_authority_is_gone_with_the_last_node_that_needed_it() {
 }
 
 #[test]
-fn certificates_of_who_loses_rights_are_revoked_and_later_ones_are_not() {
+fn demotion_revokes_earlier_certificates_but_not_later_ones() {
     let mut log = Log::new();
     let revoked = |log: &Log, number| {
         let holder = node_id(number).into();
         let issued = log.state.revision;
         let before = Revision(issued.0 - 1);
-        let refused = |at| is_revoked(&log.state.trust.revoked, holder, at);
-        assert!(!refused(issued), "issued when it was known");
-        refused(before)
+        let is_rejected = |at| is_revoked(&log.state.trust.revoked, holder, at);
+        assert!(!is_rejected(issued), "issued after the change");
+        is_rejected(before)
     };
     let change = |role| {
         let change = Box::new(NodeChange::role(role));
@@ -204,7 +204,7 @@ fn the_oldest_revocation_is_forgotten_beyond_the_limit() {
 }
 
 #[test]
-fn without_pending_nodes_it_is_gone_at_once() {
+fn old_ca_is_forgotten_at_once_without_pending_nodes() {
     let mut log = switched();
     log.config(delta(retire(&[])));
     assert_eq!(log.state.trust.retiring, None);
@@ -213,7 +213,7 @@ fn without_pending_nodes_it_is_gone_at_once() {
 }
 
 #[test]
-fn join_tokens_end_with_the_authority_that_they_name() {
+fn retiring_a_ca_invalidates_unused_join_tokens() {
     let mut log = switched();
     log.config(vec![ConfigDelta::TokenIssue(token("secret", Timestamp(9_000)))]);
     assert_eq!(log.state.tokens.len(), 1);

@@ -22,8 +22,8 @@ fn down() -> BTreeSet<InstanceUuid> {
 /// A cluster in which `web1` should run.
 fn cluster() -> Log {
     let mut log = Log::new();
-    let wanted = Instance { admin_state: AdminState::Up, ..instance(1) };
-    log.config(vec![ConfigDelta::InstanceAdd(Box::new(wanted))]);
+    let web1 = Instance { admin_state: AdminState::Up, ..instance(1) };
+    log.config(vec![ConfigDelta::InstanceAdd(Box::new(web1))]);
     log
 }
 
@@ -33,7 +33,7 @@ fn wait(log: &mut Log, seconds: u64) {
 
 /// The watcher's effects once `web1` has been down for longer than the grace period.
 fn look(watcher: &mut Watcher, log: &mut Log) -> Vec<WatcherEffect> {
-    assert_eq!(watcher.step(&log.state, &down(), log.now), [], "it may be on its way");
+    assert_eq!(watcher.step(&log.state, &down(), log.now), [], "still in the grace period");
     wait(log, 5);
     watcher.step(&log.state, &down(), log.now)
 }
@@ -82,7 +82,7 @@ fn an_instance_that_stays_down_is_started_by_a_job() {
 }
 
 #[test]
-fn nothing_is_done_while_another_job_deals_with_it() {
+fn instance_with_an_unfinished_job_is_not_restarted() {
     let mut log = cluster();
     let stop = InstanceShutdown {
         instance_name: instance_name(1),
@@ -97,9 +97,9 @@ fn nothing_is_done_while_another_job_deals_with_it() {
 
 // covers: V64
 #[test]
-fn one_that_does_not_stay_up_is_started_less_and_less_often_and_then_left_alone() {
+fn crashing_instance_is_restarted_with_backoff_and_then_abandoned() {
     let mut log = cluster();
-    let mut pauses = Vec::new();
+    let mut delays = Vec::new();
     let mut watcher = Watcher::default();
     for attempt in 1..=ATTEMPTS_MAX {
         let mut waited = 0;
@@ -112,16 +112,16 @@ fn one_that_does_not_stay_up_is_started_less_and_less_often_and_then_left_alone(
             waited += 5;
             assert!(waited < 3_600, "attempt {attempt}");
         };
-        pauses.push(waited);
+        delays.push(waited);
         let job = log.submit(job);
         end(&mut log, job);
         die(&mut log, attempt as u64);
     }
-    assert_eq!(pauses, [5, 60, 120, 240, 480]);
+    assert_eq!(delays, [5, 60, 120, 240, 480]);
     wait(&mut log, 7_200);
-    let given_up = WatcherEffect::GivenUp { instance: instance_name(1) };
-    assert_eq!(watcher.step(&log.state, &down(), log.now), [given_up]);
-    assert_eq!(watcher.step(&log.state, &down(), log.now), [], "said once");
+    let abandoned = WatcherEffect::GivenUp { instance: instance_name(1) };
+    assert_eq!(watcher.step(&log.state, &down(), log.now), [abandoned]);
+    assert_eq!(watcher.step(&log.state, &down(), log.now), [], "reported only once");
     // The guest has been up for a long time, so the earlier attempts no longer count.
     die(&mut log, 9);
     assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
@@ -145,15 +145,15 @@ fn nothing_is_started_during_a_pause() {
 }
 
 #[test]
-fn attempts_are_counted_until_somebody_starts_the_instance() {
+fn manual_start_resets_the_attempt_count() {
     let mut log = cluster();
     let mut job = the_job(look(&mut Watcher::default(), &mut log)).expect("it is started");
     for (epoch, is_counted) in [(1, true), (2, false)] {
         let id = log.submit(job.clone());
         end(&mut log, id);
         die(&mut log, epoch);
-        let told = log.state.restart_attempts(&instance(1));
-        assert_eq!(told.is_some_and(|text| text.contains("1 of 5")), is_counted);
+        let message = log.state.restart_attempts(&instance(1));
+        assert_eq!(message.is_some_and(|text| text.contains("1 of 5")), is_counted);
         job.ops[0].common.reason.clear();
     }
 }

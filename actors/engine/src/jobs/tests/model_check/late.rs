@@ -22,7 +22,7 @@ impl World {
     /// Returns the next message of `sender` or, with `None`, the calls of all jobs. Other paths of
     /// the model cover the case that they arrive before the takeover.
     pub(super) fn on_the_way(&self, sender: Option<usize>) -> Vec<Late> {
-        let of_job = |job: usize| {
+        let next_message = |job: usize| {
             let attempt = self.attempt(job);
             match self.actors[job].to_send.front().cloned()? {
                 JobEffect::Call { step, .. } => Some(Late::Call(step)),
@@ -33,8 +33,8 @@ impl World {
             }
         };
         match sender {
-            Some(job) => of_job(job).into_iter().collect(),
-            None => (0..N_JOBS).filter_map(of_job).collect(),
+            Some(job) => next_message(job).into_iter().collect(),
+            None => (0..N_JOBS).filter_map(next_message).collect(),
         }
     }
 
@@ -43,25 +43,26 @@ impl World {
         match late {
             Late::Call(step) => {
                 if !self.fenced {
-                    let _nobody_hears = self.act(step);
+                    let _ignored = self.act(step);
                 }
             }
             Late::Entry { job, attempt, facts } => {
                 // Without the guard, the entry is treated as one from the current actor.
-                let tokens = match self.without {
+                let (reign, attempt) = match self.without {
                     Some(Guard::TokensInTheLog) => (self.log.reign, self.attempt(job)),
                     _ => (self.first_reign, attempt),
                 };
-                let taken = self.commit(job, tokens, facts).is_ok();
-                if taken && self.without.is_none() {
+                let is_accepted = self.commit(job, reign, attempt, facts).is_ok();
+                if is_accepted && self.without.is_none() {
                     self.note(format!("an entry of the old leader counts for job {job}"));
                 }
             }
             Late::Locks { job, attempt, changes } => {
-                let is_present = self.log.check_placement(id(job), attempt).is_ok();
-                if is_present || self.without == Some(Guard::TokensAtTheLocks) {
-                    let ask = LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
-                    let effects = self.table.step(ask);
+                let is_current = self.log.check_placement(id(job), attempt).is_ok();
+                if is_current || self.without == Some(Guard::TokensAtTheLocks) {
+                    let request =
+                        LockEvent::Acquire { job: id(job), attempt, priority: 0, changes };
+                    let effects = self.table.step(request);
                     self.hear_of_locks(effects, Some(job));
                 }
             }
