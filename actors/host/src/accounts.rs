@@ -1,41 +1,41 @@
-//! Users and groups of this machine, by whatever the name service switch asks (files, LDAP).
+//! Looks up local users and groups through the name service switch (files, LDAP).
 //!
-//! Every call may take as long as a directory server, so async callers use a blocking pool.
+//! Any call may wait for a directory server, so async callers must use a blocking pool.
 
 use std::ffi::CString;
 use std::io;
 
 use nix::unistd::{Gid, Group, Uid, User, geteuid, getgrouplist};
 
-/// A user.
+/// A user account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// Its name.
+    /// The login name.
     pub name: String,
-    /// Its number.
+    /// The user id.
     pub uid: u32,
-    /// The group of its processes.
+    /// The primary group id.
     pub gid: u32,
-    /// All groups that it is in.
+    /// The ids of all groups that the user belongs to.
     pub groups: Vec<u32>,
 }
 
-/// The user of this process.
+/// The effective user id of this process.
 #[must_use]
 pub fn own_uid() -> u32 {
     geteuid().as_raw()
 }
 
-/// Whether the user namespace of this process has these user and group ids, both ends included. A
-/// container often has only the first 65,536.
+/// Whether this process's user namespace maps the inclusive range `ids`, both as user ids and as
+/// group ids. A container often has only the first 65,536.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// The I/O error from reading /proc.
 pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
     for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
         match std::fs::read_to_string(map) {
             Ok(text) if !maps(&text, ids) => return Ok(false),
-            // A kernel without user namespaces has no such file, and all ids.
+            // A kernel without user namespaces has no such file, and all ids are available.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(_) | Err(_) => {}
         }
@@ -43,7 +43,8 @@ pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Each line has the first id inside, the first id outside, and their number.
+/// Whether one line of an id map covers the inclusive range `ids`. Each line holds the first id
+/// inside the namespace, the first id outside, and the count.
 fn maps(text: &str, (first, last): (u32, u32)) -> bool {
     text.lines().any(|line| {
         let numbers: Vec<u64> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
@@ -52,26 +53,26 @@ fn maps(text: &str, (first, last): (u32, u32)) -> bool {
     })
 }
 
-/// The user of that number, if there is one.
+/// Looks up a user by id; `None` if there is no such user.
 ///
 /// # Errors
-/// When it cannot be looked up.
+/// The OS error if the name service fails.
 pub fn account(uid: u32) -> io::Result<Option<Account>> {
     User::from_uid(Uid::from_raw(uid))?.map(with_groups).transpose()
 }
 
-/// The user of that name, if there is one.
+/// Looks up a user by name; `None` if there is no such user.
 ///
 /// # Errors
-/// When it cannot be looked up.
+/// The OS error if the name service fails.
 pub fn account_named(name: &str) -> io::Result<Option<Account>> {
     User::from_name(name)?.map(with_groups).transpose()
 }
 
-/// The number of the group of that name, if there is one.
+/// Looks up the id of a group by name; `None` if there is no such group.
 ///
 /// # Errors
-/// When it cannot be looked up.
+/// The OS error if the name service fails.
 pub fn group_named(name: &str) -> io::Result<Option<u32>> {
     Ok(Group::from_name(name)?.map(|group| group.gid.as_raw()))
 }

@@ -1,26 +1,26 @@
-//! The one door to work that blocks its thread.
+//! The single entry point for work that blocks its thread.
 //!
-//! Real nodes give [`Pool`]; the simulation gives [`Inline`], so that nothing runs on a thread it
-//! does not see.
+//! Real nodes use [`Pool`]. The simulation uses [`Inline`], so that nothing runs on a thread that
+//! it does not control.
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-/// The work was not finished: it panicked, or the threads have shut down.
+/// The work did not finish, because it panicked or the thread pool has shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("blocking work was lost")]
 pub struct BlockingLost;
 
-/// Where blocking work runs.
+/// An executor for blocking work.
 pub trait Blocking: Send + Sync + 'static {
-    /// Runs the work to its end, even if the future is dropped.
+    /// Runs the work. Once started, it runs to completion even if the future is dropped.
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, Result<(), BlockingLost>>;
 }
 
-/// Runs `work` there and gives its result.
+/// Runs `work` on the executor and returns its result.
 ///
 /// # Errors
-/// When the work panicked or the threads have shut down.
+/// [`BlockingLost`] if the work panicked or the thread pool has shut down.
 pub async fn run_blocking<T: Send + 'static>(
     blocking: &dyn Blocking,
     work: impl FnOnce() -> T + Send + 'static,
@@ -29,14 +29,14 @@ pub async fn run_blocking<T: Send + 'static>(
     let (sender, mut receiver) = oneshot::channel();
     blocking
         .run(Box::new(move || {
-            // Nobody waits any more: the work was done all the same.
+            // Sending fails if the caller has stopped waiting, which is fine.
             let _unwanted = sender.send(work());
         }))
         .await?;
     receiver.try_recv().map_err(|_| BlockingLost)
 }
 
-/// Tokio's threads for blocking work.
+/// Runs work on tokio's blocking thread pool.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pool;
 
@@ -46,7 +46,7 @@ impl Blocking for Pool {
     }
 }
 
-/// The caller's own thread.
+/// Runs work on the caller's thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Inline;
 

@@ -1,30 +1,30 @@
-//! What fakes do wrong on demand: delays, failures, crashes at the worst moment.
+//! Fault injection for fake backends: delays, failures and crashes.
 //!
-//! Fakes are shipped backends; this is how a simulation, a test or the demo steers them.
+//! The fake backends ship with the product. The simulation, tests and the demo control them here.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A moment inside an effect.
+/// A point within an effect at which a crash can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CrashPoint {
     /// Before anything has happened.
     BeforeEffect,
-    /// The effect is there, nobody has been told.
+    /// After the effect has happened, but before it is reported.
     AfterEffect,
 }
 
-/// What a hook wants to happen.
+/// The decision of a crash hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Go on.
+    /// Continue normally.
     Go,
-    /// Never answer: the hook is about to end the agent (it aborts its tasks, or the process).
+    /// Never return, because the hook is about to abort the agent's tasks or its process.
     Hang,
 }
 
-/// Asked at every crash point with the effect that is under way.
+/// Called at every crash point with the effect that is in progress.
 pub type CrashHook<E> = Arc<dyn Fn(E, CrashPoint) -> Verdict + Send + Sync>;
 
 struct State<E> {
@@ -33,7 +33,7 @@ struct State<E> {
     hook: Option<CrashHook<E>>,
 }
 
-/// Steers a fake whose effects are named by `E`; clones share it.
+/// Injects faults into a fake whose effects are identified by `E`. Clones share their state.
 pub struct Injector<E> {
     state: Arc<Mutex<State<E>>>,
 }
@@ -58,24 +58,25 @@ impl<E: Copy + Ord> Default for Injector<E> {
 }
 
 impl<E: Copy + Ord> Injector<E> {
-    /// The next `times` of this effect fail before anything happens.
+    /// Makes the next `times` attempts of this effect fail before they change anything.
     pub fn fail_next(&self, effect: E, times: u32) {
         self.with(|state| {
             state.failures.insert(effect, times);
         });
     }
 
-    /// Every effect takes this long before it happens.
+    /// Delays every effect by `latency`.
     pub fn set_latency(&self, latency: Duration) {
         self.with(|state| state.latency = latency);
     }
 
-    /// Sets or clears what is asked at every crash point.
+    /// Sets or clears the hook that is called at every crash point.
     pub fn set_crash_hook(&self, hook: Option<CrashHook<E>>) {
         self.with(|state| state.hook = hook);
     }
 
-    /// Called by a fake before an effect: waits, passes the crash point. True if it shall fail.
+    /// A fake calls this before an effect. Waits for the latency, runs the crash hook, and returns
+    /// whether the effect must fail.
     pub async fn before(&self, effect: E) -> bool {
         let latency = self.with(|state| state.latency);
         if !latency.is_zero() {
@@ -91,14 +92,14 @@ impl<E: Copy + Ord> Injector<E> {
         })
     }
 
-    /// Called by a fake after an effect: passes the crash point.
+    /// A fake calls this after an effect. Runs the crash hook.
     pub async fn after(&self, effect: E) {
         self.pass(effect, CrashPoint::AfterEffect).await;
     }
 
     async fn pass(&self, effect: E, point: CrashPoint) {
         let hook = self.with(|state| state.hook.clone());
-        // Asked without holding the lock: a hook may steer us.
+        // Call the hook without the lock, because it may use this injector.
         if hook.is_some_and(|hook| hook(effect, point) == Verdict::Hang) {
             std::future::pending::<()>().await;
         }

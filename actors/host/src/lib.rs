@@ -1,16 +1,16 @@
-//! The only code that runs commands or reads /proc and /sys.
+//! Access to the host: the only code that runs commands or reads /proc and /sys.
 //!
-//! It owns: running programs with a deadline ([`Command`], [`CommandRunner`]), starting programs
-//! that outlive us ([`CommandRunner::spawn_daemon`]), knowing a process for certain
-//! ([`ProcessIdentity`]) and how it ended ([`Orphans`]), programs that read files of strangers
-//! ([`Confined`]), the machine's resources ([`NodeResources`], [`DiskSpace`]), files that are whole
-//! or not there ([`durable`]), holes in files ([`sparse`]), lists that the node's administrator
-//! writes ([`PathList`]), how an attached disk is reached ([`Device`]), the one door to blocking
-//! work ([`Blocking`]), and for the fakes the place where their world is kept ([`RecordStore`]) and
-//! what they do wrong on demand ([`Injector`]). Called by hypervisors, storages and the node's
-//! actors.
+//! - Running programs with a timeout ([`Command`], [`CommandRunner`]), as daemons that outlive us
+//!   ([`CommandRunner::spawn_daemon`]), or in a sandbox for untrusted input ([`Confined`]).
+//! - Identifying processes ([`ProcessIdentity`]) and learning how they ended ([`Orphans`]).
+//! - The machine's resources ([`NodeResources`], [`DiskSpace`]).
+//! - Crash-safe files ([`fs::durable`]), sparse files ([`fs::sparse`]), the node administrator's
+//!   allowlists ([`PathList`]), and attached disks ([`Device`]).
+//! - Running blocking work ([`Blocking`]).
+//! - Persistent state ([`RecordStore`]) and fault injection ([`Injector`]) for the fake backends.
 //!
-//! Deliberately absent: instances, opcodes, actors, and `unsafe`.
+//! Hypervisors, storage backends and the node's actors use this crate. It knows nothing about
+//! instances, opcodes or actors, and contains no `unsafe` code.
 
 #![warn(missing_docs)]
 

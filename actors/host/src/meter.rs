@@ -1,4 +1,4 @@
-//! What the machine or a guest has used since it started. All functions block.
+//! Resource usage counters of the machine and of guests. All functions block.
 //!
 //! A counter that the kernel does not provide is 0.
 
@@ -10,23 +10,23 @@ use crate::{Cgroup, NodeResources, occupied_memory_bytes};
 /// `/proc` counts CPU time in hundredths of a second on all architectures that we support.
 const TICK_US: u64 = 10_000;
 
-/// The kernel's statistics count sectors of this size, whatever the device has.
+/// The kernel's statistics use sectors of this size, regardless of the device's sector size.
 const SECTOR_BYTES: u64 = 512;
 
-/// Totals since the start, except for the memory.
+/// Usage totals since the machine or guest started. Only the memory is a current value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// CPU time on all processors, in microseconds.
     pub cpu_us: u64,
     /// Memory in use now.
     pub memory_bytes: u64,
-    /// Bytes read from disks, and written.
+    /// Disk traffic in bytes: `[read, written]`.
     pub disk_bytes: [u64; 2],
-    /// Bytes received from the network, and sent.
+    /// Network traffic in bytes: `[received, sent]`.
     pub network_bytes: [u64; 2],
 }
 
-/// Where the kernel counts something.
+/// A source of usage counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Meter {
     /// The machine itself, with its physical disks and interfaces.
@@ -35,9 +35,9 @@ pub enum Meter {
     Process(u32),
     /// A container.
     Cgroup(Cgroup),
-    /// A domain of Xen, whose CPU time and memory only Xen knows.
+    /// A Xen domain. The caller supplies its CPU time and memory, which only Xen knows.
     Domain {
-        /// Its number.
+        /// The domain id.
         id: u32,
         /// See [`Counters::cpu_us`].
         cpu_us: u64,
@@ -47,7 +47,7 @@ pub enum Meter {
 }
 
 impl Meter {
-    /// Reads it; `None` if what it counts is gone.
+    /// Reads the counters; `None` if the process or container no longer exists.
     #[must_use]
     pub fn read(&self) -> Option<Counters> {
         match self {
@@ -74,13 +74,13 @@ fn named(dir: &str, prefix: String) -> impl Iterator<Item = PathBuf> {
     entries(dir).filter(move |path| path.file_name().is_some_and(&has_it))
 }
 
-/// The numbers at these places of a line.
+/// Parses the whitespace-separated fields at these indexes. Missing or invalid fields are 0.
 fn words<const N: usize>(line: &str, places: [usize; N]) -> [u64; N] {
     let words: Vec<&str> = line.split_whitespace().collect();
     places.map(|place| words.get(place).and_then(|word| word.parse().ok()).unwrap_or_default())
 }
 
-/// The number after the first line's beginning that is `key`.
+/// The number that follows `key` on the first line that consists of `key` and a number.
 fn after(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse().ok())
 }
@@ -93,7 +93,7 @@ fn statistics(device: &Path, names: [&str; 2]) -> [u64; 2] {
     names.map(|name| words(&text(device.join("statistics").join(name)), [0])[0])
 }
 
-/// What the node's end of an interface sends, the guest receives.
+/// The traffic of a guest's NIC. What the host side of the interface sends, the guest receives.
 fn of_guest(interface: PathBuf) -> [u64; 2] {
     statistics(&interface, ["tx_bytes", "rx_bytes"])
 }
@@ -114,12 +114,12 @@ fn machine() -> Option<Counters> {
     })
 }
 
-/// Time in user and kernel mode and in interrupts. That of guests is part of the first.
+/// Ticks spent in user mode, kernel mode and interrupts. User time includes the time of guests.
 fn busy_ticks(stat: &str) -> u64 {
     words(stat.lines().next().unwrap_or_default(), [1, 2, 3, 6, 7]).iter().sum()
 }
 
-/// The name of a program may contain blanks and parentheses.
+/// A process's user and system ticks. Its name may contain spaces and parentheses.
 fn process_ticks(stat: &str) -> Option<u64> {
     Some(words(stat.rsplit_once(')')?.1, [11, 12]).iter().sum())
 }
@@ -149,7 +149,7 @@ fn container(cgroup: &Cgroup) -> Option<Counters> {
         let line = line.replace(' ', "\n");
         ["rbytes=", "wbytes="].map(|key| after(&line, key).unwrap_or_default())
     };
-    // A logical volume and the disk below it both count, so the largest is the guest's.
+    // A logical volume and the disk below it count the same bytes, so take the maximum.
     let most = |all: [u64; 2], one: [u64; 2]| [all[0].max(one[0]), all[1].max(one[1])];
     let interfaces = process_inside(dir, 3).map(|it| text(it.join("net/dev"))).unwrap_or_default();
     Some(Counters {
@@ -160,7 +160,7 @@ fn container(cgroup: &Cgroup) -> Option<Counters> {
     })
 }
 
-/// The directory in `/proc` of a process with a network of its own, at most `depth` groups down.
+/// The `/proc` directory of a process with its own network namespace, at most `depth` cgroups down.
 fn process_inside(group: &Path, depth: u32) -> Option<PathBuf> {
     let network = |process: &Path| std::fs::read_link(process.join("ns/net")).ok();
     let first =
@@ -172,7 +172,7 @@ fn process_inside(group: &Path, depth: u32) -> Option<PathBuf> {
     })
 }
 
-/// The sum of `/proc/net/dev`, without loopback.
+/// Sums the received and sent bytes in `/proc/net/dev`, without the loopback interface.
 fn traffic(interfaces: &str) -> [u64; 2] {
     let lines = interfaces.lines().filter_map(|line| line.split_once(':'));
     sum(lines.filter(|(name, _)| name.trim() != "lo").map(|(_, numbers)| words(numbers, [0, 8])))

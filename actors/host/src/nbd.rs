@@ -1,15 +1,16 @@
-//! The server's side of the NBD protocol, as far as QEMU on a socket of ours needs it.
+//! A minimal NBD server, sufficient for QEMU on a private socket.
 //!
-//! One connection has one export and no name. Extensions are refused, which every client has to
-//! take. The numbers are those of the protocol's document (`doc/proto.md` in the project nbd).
+//! Each connection serves one unnamed export. Extensions are rejected, which every client must
+//! tolerate. The constants come from the protocol specification (`doc/proto.md` in the nbd
+//! project).
 
 use std::io::{self, ErrorKind, Read, Write};
 
-/// Longest request or answer with data. QEMU asks for no more than this; higher would let a hostile
-/// client take that much memory.
+/// Maximum payload of a request or reply. QEMU never asks for more, and the limit bounds the memory
+/// that a hostile client can make us allocate.
 const DATA_BYTES_MAX: u32 = 32 * 1024 * 1024;
 
-/// Longest option. The longest has a name of 4096 bytes and a few numbers.
+/// Maximum length of an option. The longest valid one has a 4096-byte name and a few numbers.
 const OPTION_BYTES_MAX: u32 = 8192;
 
 const OPTION_GO: u32 = 7;
@@ -24,38 +25,38 @@ const IS_READ_ONLY: u16 = 1 << 1;
 const TAKES_FLUSH: u16 = 1 << 2;
 const TAKES_ZEROES: u16 = 1 << 6;
 
-/// What a client sees as its disk.
+/// The disk that a client sees. Offsets and lengths are in bytes.
 pub trait Export {
-    /// Its length in bytes.
+    /// The size of the disk.
     fn length(&self) -> u64;
 
-    /// Whether it can be written to.
+    /// Whether the client may write.
     fn is_writable(&self) -> bool;
 
-    /// Fills the buffer from this offset on.
+    /// Fills `bytes` with the data at `offset`.
     ///
     /// # Errors
-    /// They are passed on to the client.
+    /// Any error is sent to the client as an NBD error code.
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 
-    /// Writes at this offset.
+    /// Writes `bytes` at `offset`.
     ///
     /// # Errors
-    /// They are passed on to the client.
+    /// Any error is sent to the client as an NBD error code.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes a part read as zeros.
+    /// Makes a range read as zeros.
     ///
     /// # Errors
-    /// They are passed on to the client.
+    /// Any error is sent to the client as an NBD error code.
     fn zero(&self, offset: u64, length: u64) -> io::Result<()>;
 }
 
-/// Serves one client until it leaves. `each` is called at every request.
+/// Serves one client until it disconnects, and calls `on_request` for every request.
 ///
 /// # Errors
-/// When the client breaks the protocol or its connection fails. That the export fails is for the
-/// client to know and for the export to remember.
+/// `InvalidData` if the client violates the protocol, or the connection's I/O error. Errors of the
+/// export only go to the client, so the export must record them if the caller needs them.
 pub fn serve(
     mut client: impl Read + Write,
     export: &dyn Export,
@@ -120,7 +121,7 @@ fn perform(export: &dyn Export, request: &Request, data: &mut [u8]) -> io::Resul
         }
         Kind::Write => export.write(request.offset, data),
         Kind::Zero => export.zero(request.offset, request.length.into()),
-        // Whoever copies the image flushes the disk at the end.
+        // The caller that copies the image flushes the disk at the end.
         Kind::Flush | Kind::Disconnect | Kind::Other => Ok(()),
     }
 }
@@ -143,7 +144,7 @@ struct Request {
 }
 
 impl Request {
-    /// The next one; none if the client is gone.
+    /// Reads the next request; `None` if the client has disconnected.
     fn read(client: &mut impl Read) -> io::Result<Option<Self>> {
         let Some(magic) = first_number(client)? else { return Ok(None) };
         if magic != REQUEST_MAGIC {
@@ -183,7 +184,7 @@ fn first_number(client: &mut impl Read) -> io::Result<Option<u32>> {
     }
 }
 
-/// A client that was killed leaves what it had not read yet.
+/// Includes a reset, which occurs when the client is killed with unread data in its socket.
 fn is_gone(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -191,9 +192,9 @@ fn is_gone(error: &io::Error) -> bool {
     )
 }
 
-/// Agrees on the export; false if the client left before.
+/// Performs the handshake. Returns false if the client disconnects before it is complete.
 fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Result<bool> {
-    /// The server speaks the newer form, and leaves out the zeros that the older one ends with.
+    /// Announces the fixed newstyle handshake, with the flag `NBD_FLAG_NO_ZEROES`.
     const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
     client.write_all(GREETING)?;
     if first_number(client)?.is_none() {
@@ -209,7 +210,7 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
         if length > OPTION_BYTES_MAX {
             return Err(broken("an option that is too long"));
         }
-        // Nothing in it matters: there is one export, and its name is anything.
+        // Discard the payload: there is only one export, and any name selects it.
         client.read_exact(&mut vec![0; length as usize])?;
         if option == OPTION_GO {
             reply(client, option, REPLY_INFO, &description(export))?;
@@ -246,7 +247,7 @@ mod tests {
 
     use super::*;
 
-    /// What a client sends, and what it got.
+    /// A scripted client: the bytes that it sends, and the bytes that it has received.
     struct Script<'a>(&'a [u8], Vec<u8>);
 
     impl Read for Script<'_> {
@@ -299,8 +300,8 @@ mod tests {
         [&head[..], b"a cookie", &offset.to_be_bytes(), &length.to_be_bytes()].concat()
     }
 
-    /// Serves a disk of `12345678` to a client that sends this after its options; gives the disk
-    /// then, and what the client got.
+    /// Serves a disk that contains `12345678` to a client that sends `sent` after the handshake.
+    /// Returns the result, the final disk content, and the bytes that the client received.
     fn serve_to(sent: &[u8], is_writable: bool) -> (io::Result<()>, Vec<u8>, Vec<u8>) {
         let export = Memory(RefCell::new(b"12345678".to_vec()), is_writable);
         let sent = [GO, sent].concat();

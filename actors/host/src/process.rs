@@ -1,10 +1,9 @@
-//! Knowing a process for certain.
+//! Identifies, inspects and signals processes.
 //!
-//! A pid alone says nothing: it is used again. A [`ProcessIdentity`] adds when the process was
-//! started and during which boot, so that a record on disk can be compared with the world after any
-//! time. Between the comparison and a signal some microseconds pass in which the process could end
-//! and its pid be used again; Linux hands pids out in a circle, so that needs the whole circle to
-//! turn in that time.
+//! Pids are reused, so a pid alone does not identify a process. A [`ProcessIdentity`] adds the
+//! start time and the boot id, so that a record on disk stays unambiguous for any length of time.
+//! A process could still exit in the microseconds between the check and a signal. But Linux assigns
+//! pids cyclically, so the signal only hits another process if all pids wrap around in that time.
 
 pub(crate) mod cgroup;
 pub(crate) mod command;
@@ -28,10 +27,10 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{AccessFlags, Pid, access};
 use serde::{Deserialize, Serialize};
 
-/// How often we look whether a process has ended. Lower wakes us more, higher delays every stop.
+/// How often to check whether a process has exited. Lower causes more wakeups; higher delays stops.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Why the table of processes could not be used.
+/// An error from inspecting or signalling a process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
     /// A file of /proc cannot be read.
@@ -39,7 +38,7 @@ pub enum ProcessError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -49,42 +48,42 @@ pub enum ProcessError {
         /// The file.
         path: PathBuf,
     },
-    /// The process may not be signalled.
+    /// The signal could not be sent.
     #[error("could not send {signal} to process {pid}")]
     Signal {
-        /// Which process.
+        /// The target process.
         pid: u32,
-        /// Which signal.
+        /// The name of the signal.
         signal: &'static str,
-        /// Why.
+        /// The error of kill(2).
         #[source]
         source: Errno,
     },
-    /// This process cannot become the parent of orphans.
+    /// This process could not become a child subreaper.
     #[error("could not become the parent of orphans")]
     Adopt {
-        /// Why.
+        /// The error of prctl(2).
         #[source]
         source: Errno,
     },
 }
 
-/// One process, not to be confused with a later one of the same number.
+/// Identifies one process, even after its pid has been reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessIdentity {
-    /// Its number.
+    /// The process id.
     pub pid: u32,
-    /// When it was started, in clock ticks after the boot.
+    /// The start time, in clock ticks since boot.
     pub start_ticks: u64,
-    /// Which boot.
+    /// The kernel's id of the boot in which the process started.
     pub boot_id: String,
 }
 
 impl ProcessIdentity {
-    /// The process that has this number now. `None` if there is none, or only its corpse.
+    /// Identifies the process that has this pid now; `None` if there is none or it is a zombie.
     ///
     /// # Errors
-    /// When /proc cannot be read.
+    /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
     pub fn of(pid: u32) -> Result<Option<Self>, ProcessError> {
         match stat(pid)? {
             None | Some(('Z' | 'X' | 'x', _)) => Ok(None),
@@ -92,11 +91,11 @@ impl ProcessIdentity {
         }
     }
 
-    /// The signal that ended it. Known only once, and only by its parent: see
-    /// [`Orphans`](crate::Orphans).
+    /// Reaps the process and returns the signal that killed it. This works only once, and only in
+    /// its parent: see [`Orphans`](crate::Orphans).
     #[must_use]
     pub fn ending_signal(&self) -> Option<i32> {
-        // Nobody else has its number before its parent has waited for it.
+        // A zombie's pid cannot be reused until its parent has waited for it.
         let is_ours = matches!(stat(self.pid), Ok(Some(('Z', start))) if start == self.start_ticks);
         let pid = Pid::from_raw(i32::try_from(self.pid).ok().filter(|_| is_ours)?);
         match waitpid(pid, Some(WaitPidFlag::WNOHANG)) {
@@ -105,34 +104,34 @@ impl ProcessIdentity {
         }
     }
 
-    /// Whether it still lives.
+    /// Whether the process is still running.
     ///
     /// # Errors
-    /// When /proc cannot be read.
+    /// See [`Self::of`].
     pub fn is_alive(&self) -> Result<bool, ProcessError> {
         Ok(Self::of(self.pid)?.as_ref() == Some(self))
     }
 
-    /// Kills it. False if it was not there any more.
+    /// Sends SIGKILL. Returns false if the process had already exited.
     ///
     /// # Errors
-    /// When that is not permitted.
+    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::of`].
     pub fn kill(&self) -> Result<bool, ProcessError> {
         self.signal(Signal::SIGKILL)
     }
 
-    /// Asks it to end. False if it was not there any more.
+    /// Sends SIGTERM. Returns false if the process had already exited.
     ///
     /// # Errors
-    /// When that is not permitted.
+    /// [`ProcessError::Signal`] if that is not permitted; see also [`Self::of`].
     pub fn terminate(&self) -> Result<bool, ProcessError> {
         self.signal(Signal::SIGTERM)
     }
 
-    /// Waits until it is gone, at most `timeout`. False if it is still there.
+    /// Waits up to `timeout` for the process to exit. Returns false if it is still running.
     ///
     /// # Errors
-    /// When /proc cannot be read.
+    /// See [`Self::of`].
     pub async fn wait_gone(&self, timeout: Duration) -> Result<bool, ProcessError> {
         let gone = async {
             while self.is_alive()? {
@@ -164,7 +163,7 @@ pub(crate) fn is_zombie(pid: i32) -> Result<bool, ProcessError> {
     Ok(matches!(stat(pid)?, Some(('Z', _))))
 }
 
-/// State letter and start time of a process; `None` if there is none.
+/// The state letter and start time of a process; `None` if it does not exist.
 fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/stat"));
     let Some(stat) = read_if_there(&path)? else { return Ok(None) };
@@ -174,8 +173,8 @@ fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
     }
 }
 
-/// State letter and start time (fields 3 and 22). The name before them may hold anything, also
-/// parentheses and blanks, therefore the last parenthesis counts.
+/// Parses the state letter and start time (fields 3 and 22). The name before them may contain
+/// spaces and parentheses, so the fields are counted from the last parenthesis.
 fn state_and_start(stat: &str) -> Option<(char, u64)> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
@@ -192,10 +191,11 @@ fn boot_id() -> Result<String, ProcessError> {
     }
 }
 
-/// The arguments of a process, its name first. `None` if it is not there or is a kernel thread.
+/// The arguments of a process, starting with its name. `None` if the process does not exist or is a
+/// kernel thread.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] if /proc cannot be read.
 pub fn command_line(pid: u32) -> Result<Option<Vec<String>>, ProcessError> {
     let Some(bytes) = read_if_there(Path::new(&format!("/proc/{pid}/cmdline")))? else {
         return Ok(None);
@@ -204,24 +204,24 @@ pub fn command_line(pid: u32) -> Result<Option<Vec<String>>, ProcessError> {
         .split(|byte| *byte == 0)
         .map(|arg| String::from_utf8_lossy(arg).into_owned())
         .collect();
-    // The last argument ends with a zero too, which split() takes for one more, empty.
+    // The last argument is also NUL-terminated, so `split` yields an extra empty item.
     let n_args = args.len().saturating_sub(1);
     Ok((n_args > 0).then(|| args[..n_args].to_vec()))
 }
 
-/// What a process may have, at most. `u64::MAX` is without limit.
+/// The resource limits of a process. `u64::MAX` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessLimits {
-    /// Open files.
+    /// The maximum number of open files.
     pub open_files: u64,
     /// Bytes of memory that it may lock.
     pub locked_memory_bytes: u64,
 }
 
-/// The limits that hold for a process, the soft ones. `None` if it is not there.
+/// The soft limits of a process; `None` if it does not exist.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
 pub fn limits_of(pid: u32) -> Result<Option<ProcessLimits>, ProcessError> {
     let path = PathBuf::from(format!("/proc/{pid}/limits"));
     let Some(text) = read_if_there(&path)? else { return Ok(None) };
@@ -243,7 +243,7 @@ fn limits_in(text: &str) -> Option<ProcessLimits> {
     Some(ProcessLimits { open_files, locked_memory_bytes: soft("Max locked memory ")? })
 }
 
-/// All processes of this machine, in order.
+/// The pids of all processes, sorted.
 fn pids() -> Result<Vec<u32>, ProcessError> {
     let root = PathBuf::from("/proc");
     let unreadable = |source| ProcessError::Read { path: PathBuf::from("/proc"), source };
@@ -256,14 +256,14 @@ fn pids() -> Result<Vec<u32>, ProcessError> {
     Ok(pids)
 }
 
-/// The effective users of the processes of this machine.
+/// The effective user ids of all running processes.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] if /proc cannot be read.
 pub fn users_at_work() -> Result<BTreeSet<u32>, ProcessError> {
     let mut users = BTreeSet::new();
     for pid in pids()? {
-        // The files of a process that has changed its user are root's, but its directory is not.
+        // After a process changes its user, root owns its files in /proc, but not its directory.
         let path = PathBuf::from(format!("/proc/{pid}"));
         match path.metadata() {
             Ok(directory) => drop(users.insert(directory.uid())),
@@ -274,10 +274,10 @@ pub fn users_at_work() -> Result<BTreeSet<u32>, ProcessError> {
     Ok(users)
 }
 
-/// All processes that have these arguments, one after the other, in their command line; by pid.
+/// The processes whose command line contains these consecutive arguments, sorted by pid.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
 pub fn find_by_arguments(wanted: &[&str]) -> Result<Vec<ProcessIdentity>, ProcessError> {
     let mut found = Vec::new();
     for pid in pids()? {
@@ -290,10 +290,10 @@ pub fn find_by_arguments(wanted: &[&str]) -> Result<Vec<ProcessIdentity>, Proces
     Ok(found)
 }
 
-/// What all processes have after this argument in their command lines, by pid.
+/// The word that follows `argument` in each process's command line, in pid order.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] if /proc cannot be read.
 pub fn values_of_argument(argument: &str) -> Result<Vec<String>, ProcessError> {
     let mut values = Vec::new();
     for pid in pids()? {
@@ -303,18 +303,18 @@ pub fn values_of_argument(argument: &str) -> Result<Vec<String>, ProcessError> {
     Ok(values)
 }
 
-/// Whether a process was started with this variable in its environment; only root and its own user
-/// can read that. `None` if we cannot.
+/// Whether a process was started with this environment variable and value. `None` if the process
+/// is gone or its environment is unreadable: only root and the process's own user can read it.
 ///
 /// # Errors
-/// When /proc cannot be read.
+/// [`ProcessError::Read`] for other failures to read /proc.
 pub fn was_started_with(pid: u32, name: &str, value: &str) -> Result<Option<bool>, ProcessError> {
     let environment = read_if_there(Path::new(&format!("/proc/{pid}/environ")))?;
     let wanted = format!("{name}={value}");
     Ok(environment.map(|all| all.split(|byte| *byte == 0).any(|one| one == wanted.as_bytes())))
 }
 
-/// Whether there is a file that we may execute.
+/// Whether `path` is a file that this process may execute.
 #[must_use]
 pub fn may_execute(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
@@ -323,7 +323,7 @@ pub fn may_execute(path: &Path) -> bool {
 /// Checks that this process could create a file in a directory, without creating one.
 ///
 /// # Errors
-/// When it is no directory, is read-only, or belongs to somebody else.
+/// The error of access(2) if the path is not a directory, is read-only, or denies us access.
 pub fn check_writable(directory: &Path) -> std::io::Result<()> {
     Ok(nix::unistd::access(&directory.join("."), nix::unistd::AccessFlags::W_OK)?)
 }
@@ -334,7 +334,7 @@ fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, ProcessError> {
         Err(source) if source.kind() == ErrorKind::NotFound => Ok(None),
         // The process ended while its file was open.
         Err(source) if source.raw_os_error() == Some(Errno::ESRCH as i32) => Ok(None),
-        // Where /proc hides the processes of others (hidepid), they are none of ours.
+        // With hidepid, /proc hides other users' processes, which are not ours anyway.
         Err(source) if source.kind() == ErrorKind::PermissionDenied => Ok(None),
         Err(source) => Err(ProcessError::Read { path: path.to_owned(), source }),
     }

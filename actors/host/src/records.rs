@@ -1,13 +1,12 @@
-//! The place where the world of the fakes is kept: outside of every agent, so that it survives the
-//! agent's crash.
+//! A key-value store for the state of the fake backends, which survives the crash of a node agent.
 //!
-//! In memory for a simulation, in a file for daemons that share a machine. Every access is
-//! exclusive among all that use the same place.
+//! The simulation keeps it in memory; daemons that share a machine keep it in a file. Every access
+//! is exclusive among all users of the same store.
 //!
-//! The file is a log of changes, so that an access costs what it changes and not what there is:
-//! every process has the records in memory and reads only what others have appended since. What one
-//! access changes is one frame, there as a whole or not at all. Nothing is flushed: a fake is to
-//! survive its agent, not the power of its machine, and flushes would be most of what it costs.
+//! The file is an append-only log, so the cost of an access depends on its changes and not on the
+//! size of the store. Each process keeps the records in memory and reads only what others have
+//! appended since. The changes of one access form one atomic frame. Nothing is flushed: the state
+//! need not survive a power loss, and flushes would dominate the cost.
 
 mod log;
 
@@ -21,7 +20,7 @@ use log::{Change, LogFile};
 use crate::fs::durable;
 use crate::fs::durable::FileLock;
 
-/// Named records of bytes.
+/// A store of named byte records.
 #[derive(Debug)]
 pub struct RecordStore {
     /// The directory of the file, if there is one.
@@ -32,31 +31,31 @@ pub struct RecordStore {
 #[derive(Debug, Default)]
 struct Content {
     records: BTreeMap<String, Vec<u8>>,
-    /// The file, as far as it was read; `None` before the first access and after a failed one.
+    /// The open log file; `None` before the first access and after a failed one.
     file: Option<LogFile>,
 }
 
 impl RecordStore {
-    /// In memory.
+    /// Creates an empty store in memory.
     #[must_use]
     pub fn in_memory() -> Self {
         Self { directory: None, content: Mutex::default() }
     }
 
-    /// In this directory, which is made. Blocks.
+    /// Opens the store in this directory, and creates the directory if necessary. Blocks.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error if the directory cannot be created.
     pub fn in_directory(path: &Path) -> io::Result<Self> {
         durable::create_dir(path)?;
         Ok(Self { directory: Some(path.to_owned()), content: Mutex::default() })
     }
 
-    /// Works on the records while nobody else does. Blocks if they are in a directory. What was
-    /// changed before an error stays changed.
+    /// Runs `work` with exclusive access to the records. Blocks if the store is in a directory.
+    /// Changes that `work` made before it failed are kept.
     ///
     /// # Errors
-    /// What the system says, or what `work` gives.
+    /// The error of `work`, an OS error, or `InvalidData` if the file is damaged.
     pub fn exclusive<R>(
         &self,
         work: impl FnOnce(&mut Records<'_>) -> io::Result<R>,
@@ -70,7 +69,7 @@ impl RecordStore {
         let mut changes = Vec::new();
         let mut records = Records { records: &mut content.records, changes: Some(&mut changes) };
         let outcome = work(&mut records);
-        // If this fails, memory is ahead of the file: the next access reads it anew.
+        // If this fails, memory is ahead of the file, so the next access reloads the whole file.
         file.append(&changes)?;
         if file.is_wasteful(&content.records) {
             file = LogFile::rewrite(directory, &content.records)?;
@@ -83,15 +82,15 @@ impl RecordStore {
 /// Exclusive access to the records.
 pub struct Records<'a> {
     records: &'a mut BTreeMap<String, Vec<u8>>,
-    /// What was changed, where it has to be written down.
+    /// The changes to append to the file; `None` for a store in memory.
     changes: Option<&'a mut Vec<Change>>,
 }
 
 impl Records<'_> {
-    /// One record.
+    /// Reads a record; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the name is none.
+    /// `InvalidInput` if the name is not a valid record name.
     pub fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         Ok(self.records.get(checked(name)?).cloned())
     }
@@ -99,7 +98,7 @@ impl Records<'_> {
     /// Writes a record.
     ///
     /// # Errors
-    /// When the name is none.
+    /// `InvalidInput` if the name is not a valid record name.
     pub fn put(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let name = checked(name)?;
         self.records.insert(name.to_owned(), bytes.to_owned());
@@ -109,10 +108,10 @@ impl Records<'_> {
         Ok(())
     }
 
-    /// Removes a record, if it is there.
+    /// Removes a record, if it exists.
     ///
     /// # Errors
-    /// When the name is none.
+    /// `InvalidInput` if the name is not a valid record name.
     pub fn remove(&mut self, name: &str) -> io::Result<()> {
         if self.records.remove(checked(name)?).is_some()
             && let Some(changes) = &mut self.changes
@@ -125,7 +124,7 @@ impl Records<'_> {
     /// The names that begin with `prefix`, in order.
     ///
     /// # Errors
-    /// None today; a place that has to look for them may have some.
+    /// Currently never fails.
     pub fn names(&self, prefix: &str) -> io::Result<Vec<String>> {
         let after = self.records.range(prefix.to_owned()..);
         let matching = after.take_while(|(name, _)| name.starts_with(prefix));
@@ -133,7 +132,7 @@ impl Records<'_> {
     }
 }
 
-/// Names are plain, as those of files that they once were.
+/// Accepts only plain file names, because the legacy format stores each record in its own file.
 fn checked(name: &str) -> io::Result<&str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || name.starts_with('.') || !name.chars().all(plain) {

@@ -1,4 +1,4 @@
-//! What the machine has: memory, processors, boot time, disk space.
+//! Measures the machine's resources: memory, processors, boot time and disk space.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,24 @@ pub enum ResourceError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A file of /proc lacks something.
+    /// A file in /proc lacks a field.
     #[error("{path} has no {field}")]
     Missing {
         /// The file.
         path: PathBuf,
-        /// What it should have.
+        /// The missing field.
         field: &'static str,
     },
-    /// A file system does not say.
+    /// A file system could not be queried.
     #[error("could not measure the file system of {path}")]
     FileSystem {
-        /// A path on it.
+        /// A path on the file system.
         path: PathBuf,
-        /// Why.
+        /// The error of statvfs(3).
         #[source]
         source: nix::errno::Errno,
     },
@@ -38,39 +38,39 @@ pub enum ResourceError {
 /// Resources of this machine, measured now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeResources {
-    /// All memory.
+    /// The total memory.
     pub memory_total_bytes: u64,
     /// Memory that is free or can be freed.
     pub memory_available_bytes: u64,
-    /// Huge pages of the default size that nobody has or has reserved.
+    /// Huge pages of the default size that are neither in use nor reserved.
     pub memory_huge_free_bytes: u64,
     /// Processors that are online.
     pub cpus: u32,
-    /// When it was booted, in seconds since 1970.
+    /// The boot time, in seconds since the Unix epoch.
     pub boot_time_seconds: u64,
-    /// What the kernel calls this run of it, as the number of a UUID; 0 when it does not say.
+    /// The kernel's UUID for this boot, as a number; 0 if unknown.
     pub boot_id: u128,
-    /// Processor sockets; 0 when the kernel does not say, as on many virtual machines.
+    /// Processor sockets; 0 if the kernel does not report them, as on many virtual machines.
     pub cpu_sockets: u32,
-    /// NUMA domains; 0 when the kernel knows of none.
+    /// NUMA nodes; 0 if the kernel reports none.
     pub numa_nodes: u32,
 }
 
-/// The last measurement that included what only changes with the number of processors.
+/// Caches the boot id and the CPU topology until the number of processors changes.
 static TOPOLOGY: Mutex<Option<NodeResources>> = Mutex::new(None);
 
 impl NodeResources {
-    /// Measures.
+    /// Measures the resources of this machine.
     ///
     /// # Errors
-    /// When /proc does not say.
+    /// [`ResourceError::Read`] or [`ResourceError::Missing`] if /proc is unreadable or incomplete.
     pub fn measure() -> Result<Self, ResourceError> {
         let meminfo = read("/proc/meminfo")?;
         let stat = read("/proc/stat")?;
         let measured = Self::parse(&meminfo, &stat)?;
         // Not every kernel and container has these.
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
-        // The kernel asks every processor for /proc/cpuinfo, and each job measures its node.
+        // Reading /proc/cpuinfo queries every processor, and every job measures its node, so cache.
         let mut known = TOPOLOGY.lock().unwrap_or_else(PoisonError::into_inner);
         let fixed = known.take().filter(|known| known.cpus == measured.cpus);
         let fixed = known.insert(fixed.unwrap_or_else(|| Self {
@@ -130,14 +130,14 @@ fn level_in(cpuinfo: &str) -> u8 {
     LEVELS.iter().take_while(|level| level.split(' ').all(has)).map(|_| 1).sum()
 }
 
-/// Memory that a process occupies, with huge pages and without what it has mapped of files; none if
-/// the process has ended.
+/// The memory that a process uses, including huge pages but not mapped files; `None` if the process
+/// has exited.
 #[must_use]
 pub fn occupied_memory_bytes(pid: u32) -> Option<u64> {
     occupied_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
 }
 
-/// A process that has ended and is still listed has no such lines.
+/// Parses `/proc/<pid>/status`. A zombie has none of these fields.
 fn occupied_bytes(status: &str) -> Option<u64> {
     let size = |field| kib(status, field);
     let huge_pages = size("HugetlbPages").unwrap_or_default();
@@ -180,16 +180,16 @@ fn read(path: &str) -> Result<String, ResourceError> {
 /// Space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// All of it.
+    /// The size of the file system.
     pub total_bytes: u64,
-    /// What we may use of it.
+    /// The free space that is available to unprivileged users.
     pub free_bytes: u64,
 }
 
 /// The resident memory of this process, as the kernel counts it.
 ///
 /// # Errors
-/// When /proc does not say.
+/// [`ResourceError::Read`] or [`ResourceError::Missing`] if /proc is unreadable or incomplete.
 pub fn own_memory_bytes() -> Result<u64, ResourceError> {
     const STATUS: &str = "/proc/self/status";
     let missing = || ResourceError::Missing { path: STATUS.into(), field: "VmRSS" };
@@ -200,7 +200,7 @@ impl DiskSpace {
     /// Measures the file system that holds `path`.
     ///
     /// # Errors
-    /// When there is no such path, or the file system does not say.
+    /// [`ResourceError::FileSystem`] if the path does not exist or statvfs(3) fails.
     pub fn of(path: &Path) -> Result<Self, ResourceError> {
         let stat = nix::sys::statvfs::statvfs(path)
             .map_err(|source| ResourceError::FileSystem { path: path.to_owned(), source })?;
@@ -212,7 +212,7 @@ impl DiskSpace {
 /// Whether this system controls a Xen hypervisor. Blocks.
 #[must_use]
 pub fn is_xen_dom0(runner: &dyn crate::CommandRunner) -> bool {
-    // XENFEAT_dom0. Unlike /proc/xen, this is there before Xen's services have started.
+    // XENFEAT_dom0. Unlike /proc/xen, this file exists before Xen's services have started.
     const DOM0: u32 = 1 << 11;
     let features = runner.read_kernel_file("/sys/hypervisor/properties/features".as_ref());
     let features = features.unwrap_or_default();

@@ -1,17 +1,17 @@
-//! A timeout for lack of progress instead of one for the total time.
+//! A timeout on lack of progress rather than on total duration.
 //!
-//! [`unless_stalled`] watches a future. Everything that the future calls, also through
-//! [`run_blocking`](crate::run_blocking), reports with [`made`], so no backend has to pass a handle
-//! around. It does not measure how far the work is.
+//! [`unless_stalled`] watches a future. Any code that the future calls, even through
+//! [`run_blocking`](crate::run_blocking), reports progress with [`made`], so backends need not pass
+//! a handle around. The amount of progress is not measured.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How often per limit the work is checked, so a stall is noticed up to a tenth late.
+/// The number of checks per timeout period. A stall is detected up to a tenth of a period late.
 const CHECKS: u32 = 10;
 
-/// The work was given up.
+/// The work made no progress for too long and was abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the operation made no progress for too long")]
 pub struct Stalled;
@@ -29,7 +29,7 @@ tokio::task_local! {
 /// Runs `work` for as long as it reports progress at least once per `limit`.
 ///
 /// # Errors
-/// When it does not. The future is dropped, and its threads fail at their next write.
+/// [`Stalled`] otherwise. The future is then dropped, and its threads fail at their next write.
 pub async fn unless_stalled<T>(
     limit: Duration,
     work: impl Future<Output = T>,
@@ -52,12 +52,12 @@ pub fn made() {
     let _unwatched = WATCH.try_with(|watch| watch.has_moved.store(true, Ordering::Relaxed));
 }
 
-/// Whether the work was given up. A thread must stop then, because its job is being rolled back.
+/// Whether the work was abandoned. Its threads must then stop, because the job is rolling back.
 pub(crate) fn is_given_up() -> bool {
     WATCH.try_with(|watch| watch.is_given_up.load(Ordering::Relaxed)).unwrap_or(false)
 }
 
-/// Lets `work` report to the present watcher from another thread.
+/// Wraps `work` so that it reports to the current watchdog from another thread.
 pub(crate) fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let watch = WATCH.try_with(Arc::clone).unwrap_or_default();
     move || WATCH.sync_scope(watch, work)

@@ -1,4 +1,4 @@
-//! Running real programs, recording them, and following a script instead.
+//! Tests of the real and the scripted command runner.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,10 +16,10 @@ async fn text_of(command: Command) -> String {
     RealRunner.run(command).await.expect("succeeds").text()
 }
 
-/// How long anything may take that should take a moment. Only a failure takes as long.
+/// A generous timeout for things that should be instant. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Waits for a condition of the machine.
+/// Polls until a condition holds.
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let waiting = async {
         while !holds() {
@@ -90,7 +90,7 @@ async fn what_is_not_there_is_told_apart_from_what_cannot_run() {
 #[tokio::test]
 async fn who_takes_too_long_is_killed_with_its_children() {
     let marker = "gantry-timeout-test-4711";
-    // The second shell is a child that the kill of the first alone would not reach.
+    // The inner shell is a child that would survive if only the outer shell were killed.
     let script = format!("echo begun; /bin/sh -c 'sleep 600; : {marker}' & wait");
     let limit = Duration::from_secs(300);
     let child = format!("sleep 600; : {marker}");

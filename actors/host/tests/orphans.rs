@@ -1,5 +1,5 @@
-//! Children of programs that have ended. One test, alone in its process: the dead children of other
-//! tests would be taken for orphans.
+//! Tests of orphan reaping. The single test needs its own process, because it would mistake the
+//! zombie children of other tests for orphans.
 
 use std::time::Duration;
 

@@ -12,17 +12,17 @@ use crate::fs::sparse;
 use crate::stall;
 use crate::stall::Stalled;
 
-/// Most bytes between two reports, and between two flushes. Without flushes, the page cache of a
-/// large node takes gigabytes at once, and writing them out looks like a stall. Lower costs more
-/// flushes; higher takes slow disks for stalled ones.
+/// Maximum number of bytes between two progress reports, and between two flushes. Without flushes,
+/// the page cache of a large node absorbs gigabytes at once, and the writeback looks like a stall.
+/// Smaller chunks cost more flushes; larger ones make slow disks look stalled.
 const PIECE_BYTES: u64 = 128 << 20;
 
-/// How much is compared at once: the smallest chunk of a thin pool.
+/// The block size for comparisons: the smallest chunk size of a thin pool.
 const COMPARED_BYTES: usize = 64 << 10;
 
 /// Writes to one file. All offsets are in bytes.
 ///
-/// Each method fails with the system's error, or with [`Stalled`] if the work was given up.
+/// Each method fails with the OS error, or with [`Stalled`] if the work was abandoned.
 pub struct BulkWriter<'a> {
     file: &'a File,
     unflushed_bytes: AtomicU64,
@@ -36,8 +36,8 @@ impl<'a> BulkWriter<'a> {
         Self { file, unflushed_bytes: AtomicU64::new(0), is_new: false }
     }
 
-    /// For a new file, each part of which is written once: zeros become holes. Writing fails
-    /// before the file system is full; see [`sparse::check_reserve`].
+    /// Creates a writer for a new file in which each range is written once. Zeroed ranges become
+    /// holes. Writes fail before the file system is full; see [`sparse::check_reserve`].
     #[must_use]
     pub fn sparse(file: &'a File) -> Self {
         Self { is_new: true, ..Self::new(file) }
@@ -53,7 +53,7 @@ impl<'a> BulkWriter<'a> {
         self.piece(bytes.len() as u64, || self.file.write_all_at(bytes, offset))
     }
 
-    /// Makes a part read as zeros, without writing them if the storage can do that.
+    /// Makes a range read as zeros, without writing them if the storage supports that.
     pub fn zero(&self, part: Range<u64>) -> io::Result<()> {
         if self.is_new {
             return self.piece(0, || self.file.set_len(part.end.max(self.file.metadata()?.len())));
@@ -62,8 +62,8 @@ impl<'a> BulkWriter<'a> {
             .try_for_each(|it| self.piece(it.end - it.start, || sparse::zero(self.file, it)))
     }
 
-    /// Makes a part equal to what `source` yields, and writes only where it differs. So storage
-    /// that allocates on demand gets no zeros. Returns whether anything differed.
+    /// Overwrites a range with the data from `source`, but only the blocks that differ, so that
+    /// thin storage does not allocate space for zeros. Returns whether any block differed.
     pub fn update(&self, part: Range<u64>, mut source: impl Read) -> io::Result<bool> {
         let mut wanted = vec![0; COMPARED_BYTES];
         let mut present = vec![0; COMPARED_BYTES];
@@ -93,7 +93,7 @@ impl<'a> BulkWriter<'a> {
         Ok(())
     }
 
-    /// Copies a part of `source` to the same place.
+    /// Copies a range of `source` to the same offset.
     pub fn copy_part(&self, mut source: &File, part: Range<u64>) -> io::Result<()> {
         source.seek(SeekFrom::Start(part.start))?;
         self.fill(part, source)

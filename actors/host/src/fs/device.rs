@@ -1,4 +1,4 @@
-//! An attached disk.
+//! Describes how a hypervisor accesses an attached disk.
 
 use std::path::PathBuf;
 
@@ -16,20 +16,20 @@ pub enum Device {
 /// An image in a Ceph cluster. Empty fields stand for Ceph's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RbdImage {
-    /// Its pool.
+    /// The RADOS pool.
     pub pool: String,
-    /// Its namespace in the pool.
+    /// The namespace within the pool.
     pub namespace: String,
-    /// Its name.
+    /// The image name.
     pub name: String,
     /// The client's id.
     pub user: String,
-    /// The path of Ceph's configuration.
+    /// The path of the Ceph configuration file.
     pub conf: String,
 }
 
 impl RbdImage {
-    /// Reads `rbd:POOL/[NAMESPACE/]IMAGE[:id=USER][:conf=PATH]`, as QEMU writes it.
+    /// Parses QEMU's syntax `rbd:POOL/[NAMESPACE/]IMAGE[:id=USER][:conf=PATH]`.
     #[must_use]
     pub fn from_uri(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix("rbd:")?.split(':');

@@ -1,6 +1,7 @@
-//! Files that are whole or not there, whatever happens in between.
+//! Crash-safe file operations.
 //!
-//! These block their thread: call them through [`Blocking`](crate::Blocking).
+//! These functions block their thread: call them through [`Blocking`](crate::Blocking). Unless
+//! noted otherwise, they fail with the error of the underlying system call.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -10,11 +11,12 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
 
-/// Replaces a file: temporary file beside it, flush, rename, flush of the directory. One writer per
-/// path; a temporary file left by a crash is overwritten by the next.
+/// Replaces a file atomically: writes and flushes a temporary file, renames it, and flushes the
+/// directory. Each path must have a single writer. The next call overwrites a temporary file that
+/// a crash left behind.
 ///
 /// # Errors
-/// What the system says; then the old content is still there.
+/// The OS error. If it occurs before the rename, the old content is intact.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary_of(path)?;
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&temporary)?;
@@ -23,10 +25,10 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     rename(&temporary, path)
 }
 
-/// The temporary name beside a path that [`write()`] uses.
+/// The path of the temporary file that [`write()`] uses for `path`.
 ///
 /// # Errors
-/// When the path has no file name.
+/// `InvalidInput` if the path has no file name.
 pub fn temporary_of(path: &Path) -> io::Result<PathBuf> {
     let name = path
         .file_name()
@@ -37,19 +39,13 @@ pub fn temporary_of(path: &Path) -> io::Result<PathBuf> {
     Ok(path.with_file_name(temporary))
 }
 
-/// Renames and flushes the directory.
-///
-/// # Errors
-/// What the system says.
+/// Renames a file and flushes the target directory.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     sync_parent(to)
 }
 
-/// Removes a file, if it is there, and flushes the directory.
-///
-/// # Errors
-/// What the system says.
+/// Removes a file, if it exists, and flushes the directory.
 pub fn remove(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Ok(()) => sync_parent(path),
@@ -58,10 +54,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a directory with all that is in it, if it is there, and flushes its parent.
-///
-/// # Errors
-/// What the system says.
+/// Removes a directory tree, if it exists, and flushes its parent.
 pub fn remove_dir(path: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(path) {
         Ok(()) => sync_parent(path),
@@ -70,10 +63,7 @@ pub fn remove_dir(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a directory with its parents, each flushed into its own parent.
-///
-/// # Errors
-/// What the system says.
+/// Creates a directory and any missing parents, and flushes the parent of each.
 pub fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -88,10 +78,7 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Flushes the directory that holds `path`.
-///
-/// # Errors
-/// What the system says.
+/// Flushes the directory that contains `path`.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
@@ -100,43 +87,43 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// Makes a file this long with space for all of it, so that a full disk is found now and not when a
-/// guest writes. It reads as zeros where nothing was written.
+/// Allocates `bytes` for a file, so that a full disk is detected now and not when a guest writes.
+/// Unwritten ranges read as zeros.
 ///
 /// # Errors
-/// What the system says; `StorageFull`, `FileTooLarge` or `QuotaExceeded` when there is no room.
+/// The OS error; `StorageFull`, `FileTooLarge` or `QuotaExceeded` if there is not enough space.
 pub fn preallocate(file: &mut File, bytes: u64) -> io::Result<()> {
     reserve(file, FallocateFlags::empty(), 0, bytes)
 }
 
-/// Makes a file this long, with space for what is added, which reads as zeros. All or nothing: a
-/// failure leaves the file as long as it was. One that is long enough is only flushed.
+/// Grows a file to `bytes` and allocates the new range, which reads as zeros. On failure the file
+/// keeps its old length. A file that is already long enough is only flushed.
 ///
 /// # Errors
-/// What the system says; `StorageFull`, `FileTooLarge` or `QuotaExceeded` when there is no room.
+/// The OS error; `StorageFull`, `FileTooLarge` or `QuotaExceeded` if there is not enough space.
 pub fn extend(file: &mut File, bytes: u64) -> io::Result<()> {
     let before = file.metadata()?.len();
     if bytes <= before {
         return file.sync_all();
     }
-    // The file must not look longer before there is space for all of it.
+    // The length must not change until all space is allocated.
     let extended = reserve(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, before, bytes)
         .and_then(|()| file.set_len(bytes))
         .and_then(|()| file.sync_all());
     extended.inspect_err(|_| {
-        // Also gives back what was reserved behind the end.
+        // This also frees the space that was allocated past the end.
         if let Err(error) = file.set_len(before) {
             tracing::error!(%error, "a file that could not be extended may be longer than before");
         }
     })
 }
 
-/// Reserves space for a part of a file.
+/// Allocates space for a byte range of a file.
 fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::Result<()> {
     let signed = |n: u64| i64::try_from(n).map_err(|_| io::Error::from(ErrorKind::FileTooLarge));
     match fallocate(&*file, flags, signed(start)?, signed(end)? - signed(start)?) {
         Ok(()) => Ok(()),
-        // Some network file systems cannot reserve: there, only writing tells.
+        // Some network file systems lack `fallocate`, so allocate by writing zeros.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
             crate::BulkWriter::new(file).fill(start..end, io::repeat(0))
         }
@@ -144,10 +131,7 @@ fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::
     }
 }
 
-/// The content of a file, `None` if it is not there.
-///
-/// # Errors
-/// What the system says.
+/// Reads a file; `None` if it does not exist.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -156,17 +140,14 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// An exclusive lock between processes; released when dropped, and by the kernel when we die.
+/// An exclusive flock(2) lock. It is released on drop, or by the kernel if the process dies.
 #[derive(Debug)]
 pub struct FileLock {
     _held: Flock<File>,
 }
 
 impl FileLock {
-    /// Waits for the lock.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Takes the lock, and waits for it if necessary.
     pub fn acquire(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         let held = Flock::lock(file, FlockArg::LockExclusive)
@@ -174,10 +155,7 @@ impl FileLock {
         Ok(Self { _held: held })
     }
 
-    /// Takes the lock if it is free.
-    ///
-    /// # Errors
-    /// What the system says; not that another holds it.
+    /// Takes the lock if it is free; returns `None` otherwise.
     pub fn try_acquire(path: &Path) -> io::Result<Option<Self>> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {

@@ -1,6 +1,7 @@
-//! Locks on bytes of a file, of the kind that QEMU takes. They end when the file is closed.
+//! Byte-range file locks of the kind that QEMU takes (open file description locks).
 //!
-//! Each function fails with the system's error, and blocks while a file server does not answer.
+//! Closing the file releases its locks. Each function fails with the OS error, and blocks while a
+//! file server does not respond.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,10 +12,10 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-/// Most locks that are listed: more than a cluster has nodes.
+/// Maximum number of locks to list; more than a cluster has nodes.
 const LISTED_MAX: usize = 4_096;
 
-/// All bytes that are of interest here.
+/// The range of offsets that this module locks or searches.
 const ALL: Range<i64> = 0..1 << 32;
 
 fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
@@ -34,7 +35,7 @@ pub fn share_byte(file: &File, offset: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Where the locks of others begin, found in the way in which QEMU looks for them.
+/// The start offsets of other holders' locks, found with `F_OFD_GETLK` as QEMU does.
 pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
     let mut found = BTreeSet::new();
     let mut unsearched = Vec::from([ALL]);
@@ -53,8 +54,8 @@ pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
     Ok(found)
 }
 
-/// Whether nobody else has a lock. It takes an exclusive one to find out, because NFS 3 overlooks
-/// shared locks when it is only asked. `file` must be open for writing.
+/// Whether no other holder has a lock. This tries to take an exclusive lock, because a mere query
+/// misses shared locks on NFSv3. `file` must be open for writing.
 pub fn is_unlocked(file: File) -> io::Result<bool> {
     match fcntl(&file, FcntlArg::F_OFD_SETLK(&request(libc::F_WRLCK, &ALL))) {
         Ok(_) => Ok(true),

@@ -1,20 +1,20 @@
-//! Which files of a node guests may be given: images of disks, CDs and floppies, kernels.
+//! The allowlist of files that guests may use: disk, CD and floppy images, and kernels.
 //!
-//! The administrator of the node says so, not the cluster. Links are followed first, so that a link
-//! in a directory of images cannot lead out of it.
+//! The node's administrator controls the list, not the cluster. Symlinks are resolved first, so
+//! that a link cannot escape an allowed directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::fs::path_list::{PathList, listed};
 
-/// Where images may be if the node has no list.
+/// The allowed directories if the node has no list.
 const USUAL: [&str; 4] = ["/srv", "/boot", "/usr/share", "/var/lib/gantry-images"];
 
 /// Why a file may not be given to a guest. Each message completes the sentence "it must be".
 #[derive(Debug, thiserror::Error)]
 pub enum ImagePathError {
-    /// The path leads to no file.
+    /// The path does not resolve to an existing file.
     #[error("a file on this node")]
     Unresolved(#[source] io::Error),
     /// The list of allowed directories cannot be read.
@@ -39,7 +39,7 @@ pub enum ImagePathError {
     },
 }
 
-/// The rule of one node.
+/// The image allowlist of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImagePaths(Option<PathList>);
 
@@ -47,27 +47,28 @@ impl ImagePaths {
     /// Name of the list in the state directory of a node.
     pub const FILE: &str = "image-paths";
 
-    /// Below the directories in this list; without such a file, below the usual ones.
+    /// Allows the paths listed in `file`, or the default directories if `file` does not exist.
     pub fn listed_in(file: impl Into<PathBuf>) -> Self {
         Self(Some(PathList::new(file)))
     }
 
-    /// As the administrator of the node with this state directory has said.
+    /// Uses the list in a node's state directory.
     #[must_use]
     pub fn of_node(state_dir: &Path) -> Self {
         Self::listed_in(state_dir.join(Self::FILE))
     }
 
-    /// Anywhere.
+    /// Allows every path.
     #[must_use]
     pub fn anywhere() -> Self {
         Self(None)
     }
 
-    /// Whether this file may be given to a guest.
+    /// Checks that a guest may use this file.
     ///
     /// # Errors
-    /// When it may not, does not exist, or the list cannot be read.
+    /// [`ImagePathError::Unresolved`] if the file does not exist, [`ImagePathError::NotListed`] if
+    /// it is not allowed, and [`ImagePathError::UnreadableList`] if the list cannot be read.
     pub fn check(&self, image: &Path) -> Result<(), ImagePathError> {
         let Some(list) = &self.0 else { return Ok(()) };
         let place = image.canonicalize().map_err(ImagePathError::Unresolved)?;

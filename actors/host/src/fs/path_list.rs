@@ -1,36 +1,35 @@
-//! Lists of paths that only the administrator of a node writes, so that nobody who commands the
-//! cluster decides which programs run on a node or which of its directories are used.
+//! Path allowlists that only a node's administrator can edit.
 //!
-//! One absolute path per line; empty lines and lines that begin with `#` mean nothing.
+//! They keep cluster users from choosing which programs run on a node and which of its directories
+//! are used. The format is one absolute path per line. Empty lines and `#` comments are ignored.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::fs::durable;
 
-/// A list in a file, which is read at every use: a change counts at once.
+/// A list of paths in a file. The file is read on every use, so changes take effect at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathList {
     file: PathBuf,
 }
 
 impl PathList {
-    /// The list in this file.
+    /// Creates a list that is backed by `file`.
     pub fn new(file: impl Into<PathBuf>) -> Self {
         Self { file: file.into() }
     }
 
-    /// Where it is.
+    /// The path of the list file.
     #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// What is in it; `None` if there is no such file. A line that is not absolute, or is only the
-    /// root, is left out.
+    /// Reads the paths; `None` if the file does not exist. Relative paths and `/` are skipped.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// The OS error, or `InvalidData` if the file is not UTF-8.
     pub fn read(&self) -> io::Result<Option<Vec<PathBuf>>> {
         let Some(bytes) = durable::read(&self.file)? else { return Ok(None) };
         let text = String::from_utf8(bytes)
@@ -40,7 +39,7 @@ impl PathList {
     }
 }
 
-/// Paths of a list for a message; `nothing` if there are none.
+/// Formats paths for a message: separated by commas, or `nothing` if there are none.
 #[must_use]
 pub fn listed(paths: &[PathBuf]) -> String {
     let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();

@@ -1,6 +1,6 @@
-//! Parts of files that are nothing but zeros, without writing or reading them.
+//! Sparse files: zeroing, skipping, reserving and cloning ranges without transferring their data.
 //!
-//! These block their thread.
+//! These functions block their thread and fail with the error of the underlying system call.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -11,10 +11,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statfs::{FUSE_SUPER_MAGIC, fstatfs};
 use nix::unistd::{Whence, lseek};
 
-/// Makes a part of a file read as zeros. Its space stays reserved.
-///
-/// # Errors
-/// What the system says.
+/// Makes a byte range of a file read as zeros. Its space stays allocated.
 pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     let length = part.end.saturating_sub(part.start);
     if length == 0 {
@@ -24,14 +21,14 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     let too_large = |_| io::Error::from(io::ErrorKind::FileTooLarge);
     let start = start.map_err(too_large)?;
     let size = size.map_err(too_large)?;
-    // Gluster reports success and leaves the data as they are (findings/gluster-zero-range.sh).
+    // Gluster reports success but leaves the data unchanged (findings/gluster-zero-range.sh).
     let zeroed = match fstatfs(file)?.filesystem_type() {
         FUSE_SUPER_MAGIC => Err(Errno::EOPNOTSUPP),
         _ => fallocate(file, FallocateFlags::FALLOC_FL_ZERO_RANGE, start, size),
     };
     match zeroed {
         Ok(()) => Ok(()),
-        // Some file systems cannot do it, and block devices only for whole sectors.
+        // Some file systems cannot zero a range, and block devices only zero whole sectors.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => {
             let mut file = file;
             file.seek(SeekFrom::Start(part.start))?;
@@ -41,10 +38,7 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     }
 }
 
-/// The first part at or after `from` that is not a hole; none if only holes follow.
-///
-/// # Errors
-/// What the system says.
+/// The first data range at or after the byte offset `from`; `None` if only holes follow.
 pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     let seek = |from: u64, whence| {
         let from = i64::try_from(from).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -54,7 +48,7 @@ pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     match seek(from, Whence::SeekData) {
         Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
         Err(error) if error.raw_os_error() == Some(Errno::ENXIO as i32) => Ok(None),
-        // A block device has no holes, and refuses the question.
+        // A block device has no holes and rejects `SEEK_DATA`.
         Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => {
             Ok(Some(from..seek(0, Whence::SeekEnd)?).filter(|rest| !rest.is_empty()))
         }
@@ -62,20 +56,14 @@ pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     }
 }
 
-/// Makes the kernel forget what it has cached of a flushed file, so that a read asks the storage.
-///
-/// # Errors
-/// The system's.
+/// Drops a flushed file from the page cache, so that the next read goes to the storage.
 pub fn drop_cache(file: &File) -> io::Result<()> {
     let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
     Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
-/// Opens a file or device past the page cache; `None` if its file system cannot do that. Offsets,
-/// lengths and buffers must then be multiples of its block size.
-///
-/// # Errors
-/// When it cannot be opened at all.
+/// Opens a file or device with `O_DIRECT`; `None` if its file system does not support that.
+/// Offsets, lengths and buffers must be aligned to the block size.
 pub fn open_direct(path: &std::path::Path, options: &OpenOptions) -> io::Result<Option<File>> {
     use std::os::unix::fs::OpenOptionsExt;
     match options.clone().custom_flags(nix::libc::O_DIRECT).open(path) {
@@ -84,10 +72,10 @@ pub fn open_direct(path: &std::path::Path, options: &OpenOptions) -> io::Result<
     }
 }
 
-/// Reserves the space for a part of a file, if its file system can. The content stays.
+/// Allocates space for a byte range, if the file system supports that. The content is unchanged.
 ///
 /// # Errors
-/// When there is no room.
+/// The OS error, such as `StorageFull` if there is not enough free space.
 pub fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
     let keep = rustix::fs::FallocateFlags::KEEP_SIZE;
     match rustix::fs::fallocate(file, keep, part.start, part.end - part.start) {
@@ -96,14 +84,14 @@ pub fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
     }
 }
 
-/// What images leave free of a file system, unless a twentieth of it is less. The cluster's log
-/// may be on it too. Lower is used up between two checks.
+/// Free space that images must leave on a file system, capped at 5% of its size. The cluster's log
+/// may be on the same file system. A smaller reserve could be used up between two checks.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// Fails if the file system of this file or directory is nearly full.
 ///
 /// # Errors
-/// `StorageFull`, or what the system says.
+/// `StorageFull` if less than the reserve is free, or the error of statvfs(3).
 pub fn check_reserve(file: &File) -> io::Result<()> {
     let space = nix::sys::statvfs::fstatvfs(file)?;
     let reserve = RESERVE_BYTES.min(space.blocks().saturating_mul(space.fragment_size()) / 20);
@@ -114,11 +102,8 @@ pub fn check_reserve(file: &File) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
-/// Gives `target` the content of `source` by sharing its blocks, as XFS and Btrfs can. Returns
-/// false, and changes nothing, if the file system cannot do that or the files are on two.
-///
-/// # Errors
-/// When it can, and fails.
+/// Reflinks `source` into `target`, as XFS and Btrfs can. Returns false and changes nothing if the
+/// file system does not support that, or if the files are on different file systems.
 pub fn clone(source: &File, target: &File) -> io::Result<bool> {
     use rustix::io::Errno;
     match rustix::fs::ioctl_ficlone(target, source) {
@@ -136,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_part_becomes_zeros_and_the_rest_stays() {
-        // One of them may be a file system that cannot do it without writing.
+        // One of these file systems may lack `FALLOC_FL_ZERO_RANGE`, which tests the fallback.
         for place in [std::env::temp_dir(), "/dev/shm".into()] {
             let file = tempfile::tempfile_in(place).expect("made");
             file.write_all_at(&[7; 20_000], 0).expect("written");

@@ -1,6 +1,7 @@
-//! Telling the neighbours of a machine that it has an address now: whoever had it before is in
-//! their tables, some for minutes. A gratuitous ARP request for IPv4, an unsolicited neighbour
-//! advertisement for IPv6; no program is needed.
+//! Announces a new address with a gratuitous ARP request (IPv4) or an unsolicited neighbour
+//! advertisement (IPv6).
+//!
+//! Otherwise, neighbours could keep the previous owner in their caches for minutes.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,9 +14,9 @@ use nix::sys::socket::{
 
 type Mac = [u8; 6];
 
-/// To everybody, with ARP.
+/// The Ethernet broadcast address, used for ARP.
 const BROADCAST: Mac = [0xff; 6];
-/// To all nodes of the link, and their address.
+/// The Ethernet and IPv6 multicast addresses of all nodes on the link.
 const ALL_NODES_MAC: Mac = [0x33, 0x33, 0, 0, 0, 1];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
@@ -26,7 +27,7 @@ const NEXT_ICMPV6: u8 = 58;
 /// Sends the announcement through an interface.
 ///
 /// # Errors
-/// When there is no such interface, it has no hardware address, or the system refuses.
+/// `NotFound` if the interface does not exist or has no hardware address, or the OS error.
 pub(crate) fn announce(interface: &str, ip: IpAddr) -> io::Result<()> {
     let link = link_of(interface)?;
     let mac = link.addr().unwrap_or_default();
@@ -34,13 +35,13 @@ pub(crate) fn announce(interface: &str, ip: IpAddr) -> io::Result<()> {
         IpAddr::V4(ip) => gratuitous_arp(mac, ip),
         IpAddr::V6(ip) => neighbour_advertisement(mac, ip),
     };
-    // Protocol 0: it receives nothing.
+    // With protocol 0, the socket receives nothing.
     let raw = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
     sendto(raw.as_raw_fd(), &frame, &link, MsgFlags::empty())?;
     Ok(())
 }
 
-/// Number and hardware address of an interface.
+/// The index and hardware address of an interface.
 fn link_of(interface: &str) -> io::Result<LinkAddr> {
     let none = || io::Error::new(io::ErrorKind::NotFound, format!("no interface {interface}"));
     getifaddrs()?
@@ -55,7 +56,7 @@ fn frame(to: Mac, from: Mac, kind: u16) -> Vec<u8> {
     [&to[..], &from, &kind.to_be_bytes()].concat()
 }
 
-/// A request for the own address, from the own address (RFC 5944, 4.6).
+/// An ARP request whose sender and target are both our own address (RFC 5944, 4.6).
 fn gratuitous_arp(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
     let mut out = frame(BROADCAST, mac, TYPE_ARP);
     // Ethernet and IPv4, with the lengths of their addresses; a request.
@@ -69,10 +70,10 @@ fn gratuitous_arp(mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
 
 /// RFC 4861, 4.4 and 7.2.6.
 fn neighbour_advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
-    // Type 136; the flag that says that older knowledge is to be replaced.
+    // ICMPv6 type 136, with the Override flag set.
     let mut body = vec![136, 0, 0, 0, 0x20, 0, 0, 0];
     body.extend(ip.octets());
-    // The hardware address of the target, eight bytes in all.
+    // The Target Link-Layer Address option, 8 bytes long.
     body.extend([2, 1]);
     body.extend(mac);
     let length = u16::try_from(body.len()).expect("32 bytes");
@@ -84,7 +85,7 @@ fn neighbour_advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
     let mut out = frame(ALL_NODES_MAC, mac, TYPE_IPV6);
     out.extend([0x60, 0, 0, 0]);
     out.extend(length.to_be_bytes());
-    // Hop limit 255 proves that no router has passed it on.
+    // A hop limit of 255 proves that no router has forwarded the packet.
     out.extend([NEXT_ICMPV6, 255]);
     out.extend(ip.octets());
     out.extend(ALL_NODES.octets());
@@ -92,7 +93,7 @@ fn neighbour_advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
     out
 }
 
-/// The checksum of the internet protocols (RFC 1071), of an even number of bytes.
+/// The Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
     let mut sum: u32 = words.sum();

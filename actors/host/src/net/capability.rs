@@ -1,9 +1,9 @@
-//! Whether this process may make network interfaces.
+//! Checks whether this process may create tap interfaces.
 
 use std::fs::OpenOptions;
 use std::io;
 
-/// The device behind taps.
+/// The device through which taps are created.
 const TUN: &str = "/dev/net/tun";
 
 /// Lists the capabilities of this process.
@@ -12,24 +12,24 @@ const STATUS: &str = "/proc/self/status";
 /// CAP_NET_ADMIN (capability.h).
 const CAP_NET_ADMIN: u32 = 12;
 
-/// Why this process cannot make taps.
+/// Why this process cannot create taps.
 #[derive(Debug, thiserror::Error)]
 pub enum TapError {
-    /// Its capabilities cannot be read.
+    /// The capabilities of the process cannot be read.
     #[error("{STATUS}")]
     Status(#[source] io::Error),
-    /// It lacks the capability.
+    /// The process lacks `CAP_NET_ADMIN`.
     #[error("the daemon may not change the node's network (no CAP_NET_ADMIN)")]
     NoCapability,
-    /// It cannot open the device behind taps.
+    /// The process cannot open `/dev/net/tun`.
     #[error("{TUN}")]
     Tun(#[source] io::Error),
 }
 
-/// Whether taps can be made here and connected.
+/// Checks that this process can create and connect taps.
 ///
 /// # Errors
-/// When the process lacks `CAP_NET_ADMIN`, or cannot open `/dev/net/tun`.
+/// A [`TapError`] that names the missing prerequisite.
 pub fn may_make_taps() -> Result<(), TapError> {
     let status = std::fs::read_to_string(STATUS).map_err(TapError::Status)?;
     if !has_capability(&status, CAP_NET_ADMIN) {
@@ -39,7 +39,7 @@ pub fn may_make_taps() -> Result<(), TapError> {
     Ok(())
 }
 
-/// What `/proc/<pid>/status` says of a capability that is in effect.
+/// Whether `status`, the content of `/proc/<pid>/status`, lists a capability as effective.
 fn has_capability(status: &str, capability: u32) -> bool {
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let bits = effective.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok());

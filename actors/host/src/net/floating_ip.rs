@@ -1,9 +1,10 @@
-//! An address that goes from machine to machine: this one has it, or has not.
+//! A floating IP address, which moves between machines.
 //!
-//! It is put on an interface by `ip` for some seconds at a time, and the kernel takes it off when
-//! nobody prolongs it, so a program that dies or hangs leaves none behind. It is marked as not to
-//! be used for what this machine sends (`preferred_lft 0`), as in Ganeti: an address without that
-//! mark is the machine's own and never touched. Deliberately absent: who is to have it.
+//! `ip` adds the address with a lifetime of a few seconds, and the kernel removes it unless it is
+//! renewed. A process that dies or hangs therefore leaves no address behind. As in Ganeti, the
+//! address is deprecated (`preferred_lft 0`), so that it is not used as a source address. An
+//! address without that flag belongs to the machine and is never touched. The caller decides which
+//! machine should have the address.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,28 +13,28 @@ use std::time::Duration;
 use crate::net::announce::announce;
 use crate::{Command, CommandError, CommandRunner};
 
-/// Places of iproute2.
+/// Where iproute2 may be installed.
 const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin/ip"];
 
-/// How long `ip` may take. It asks the kernel, which answers within a millisecond; lower gives up
-/// on a machine that is buried under work, higher keeps an address that is not prolonged.
+/// The timeout for `ip`, which normally finishes within a millisecond. A shorter one would fail on
+/// an overloaded machine; a longer one would let the address expire while we wait.
 const IP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Longest name of an interface, the label of an address included (`IFNAMSIZ` less one).
+/// Maximum length of an interface name or address label (`IFNAMSIZ` minus one).
 const LABEL_BYTES_MAX: usize = 15;
 
-/// The address.
+/// A floating IP address and the interface for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MovingAddress {
-    /// The address.
+    /// The IPv4 or IPv6 address.
     pub ip: IpAddr,
-    /// Length of its prefix.
+    /// The prefix length in bits.
     pub prefix: u8,
-    /// The interface that is to have it; nothing for the one through which it is reached.
+    /// The interface to put it on; `None` selects the one that routes to the address.
     pub interface: Option<String>,
 }
 
-/// Why this machine cannot have the address, or still has it.
+/// Why the floating IP could not be added or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum AddressError {
     /// iproute2 is missing.
@@ -42,15 +43,15 @@ pub enum AddressError {
     /// `ip` failed.
     #[error("{attempted} {ip}")]
     Ip {
-        /// What.
+        /// The operation that failed.
         attempted: &'static str,
-        /// The ip concerned.
+        /// The floating IP.
         ip: IpAddr,
-        /// What it said.
+        /// The error of the `ip` command.
         #[source]
         source: CommandError,
     },
-    /// It is not one that moves.
+    /// The address is one of the machine's permanent addresses.
     #[error(
         "{ip} is one of this machine's own addresses (on {interface}), so it cannot move between \
          machines; choose an unused one"
@@ -58,29 +59,30 @@ pub enum AddressError {
     Own {
         /// The address.
         ip: IpAddr,
-        /// What has it.
+        /// The interface that has the address.
         interface: String,
     },
-    /// No interface was named, and none is in its network.
+    /// No interface was configured, and none is in the address's network.
     #[error("no interface of this machine is in the network of {0}: name the interface")]
     NoInterface(IpAddr),
 }
 
-/// Where an address was found.
+/// An assignment of the address to a local interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Found {
     interface: String,
     prefix: u8,
-    /// Marked as one that moves.
+    /// Whether the address is deprecated, which marks it as floating.
     moves: bool,
 }
 
 impl MovingAddress {
-    /// Puts it on its interface for `term` from now on, and takes it off any other one; gives the
-    /// interface. Done again, it prolongs that.
+    /// Adds or renews the address for `lifetime`, and removes it from all other interfaces. Returns
+    /// the interface that has it.
     ///
     /// # Errors
-    /// When it is this machine's own, no interface fits, or `ip` fails.
+    /// [`AddressError::Own`] if it is a permanent address of this machine,
+    /// [`AddressError::NoInterface`] if no interface fits, or an error from running `ip`.
     pub async fn hold(
         &self,
         runner: &dyn CommandRunner,
@@ -99,7 +101,8 @@ impl MovingAddress {
         match self.ip {
             IpAddr::V4(_) if label.len() <= LABEL_BYTES_MAX => words.extend(["label", &label]),
             IpAddr::V4(_) => {}
-            // Whoever had it may have it for a moment yet; the kernel would not use it at all.
+            // The previous owner may briefly keep the address, and duplicate address detection
+            // would then disable ours.
             IpAddr::V6(_) => words.push("nodad"),
         }
         words.extend(["valid_lft", &term, "preferred_lft", "0"]);
@@ -107,10 +110,10 @@ impl MovingAddress {
         Ok(interface)
     }
 
-    /// The interface that has it or is to have it, whoever puts it up.
+    /// The interface that has the address or should get it, regardless of who adds it.
     ///
     /// # Errors
-    /// When none fits, or `ip` fails.
+    /// [`AddressError::NoInterface`] if no interface fits, or an error from running `ip`.
     pub async fn interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let found = match self.interface {
             Some(_) => Vec::new(),
@@ -131,18 +134,18 @@ impl MovingAddress {
         }
     }
 
-    /// Tells the neighbours that it is here now.
+    /// Tells the neighbours on `interface` that the address is now on this machine.
     ///
     /// # Errors
-    /// What the system says.
+    /// `NotFound` if the interface does not exist, or the OS error from sending.
     pub fn announce(&self, interface: &str) -> std::io::Result<()> {
         announce(interface, self.ip)
     }
 
-    /// Takes it off whatever interface has it.
+    /// Removes the address from all interfaces. A permanent address is left alone.
     ///
     /// # Errors
-    /// When `ip` fails.
+    /// [`AddressError::NoProgram`] or [`AddressError::Ip`] if `ip` is missing or fails.
     pub async fn release(&self, runner: &dyn CommandRunner) -> Result<(), AddressError> {
         match self.find(runner).await {
             Ok(found) => {
@@ -151,7 +154,7 @@ impl MovingAddress {
                 }
                 Ok(())
             }
-            // It was never put up.
+            // The address is permanent, so we never added it.
             Err(AddressError::Own { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -163,7 +166,7 @@ impl MovingAddress {
         Ok(said.lines().filter_map(|line| found_in(line, self.ip)).collect())
     }
 
-    /// Where it is as one that moves.
+    /// Lists the assignments of the address, and fails if one of them is permanent.
     async fn find(&self, runner: &dyn CommandRunner) -> Result<Vec<Found>, AddressError> {
         let found = self.look(runner).await?;
         match found.iter().find(|found| !found.moves) {
@@ -177,7 +180,7 @@ impl MovingAddress {
         let none = || AddressError::NoInterface(self.ip);
         let said = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await {
             Ok(said) => said,
-            // The kernel's way to say that there is none.
+            // `ip route get` fails if there is no route.
             Err(AddressError::Ip { source: CommandError::Failed { .. }, .. }) => {
                 return Err(none());
             }
@@ -191,7 +194,7 @@ impl MovingAddress {
         let words = ["address", "del", &address, "dev", &found.interface];
         match self.run(runner, "take down", &words).await {
             Ok(_) => Ok(()),
-            // Its time may have run out between the look and this.
+            // The address may have expired since it was listed.
             Err(error) => {
                 if self.find(runner).await?.contains(found) {
                     Err(error)
@@ -220,7 +223,7 @@ fn program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
     places.find(|path| runner.has_program(path)).map(Path::to_owned).ok_or(AddressError::NoProgram)
 }
 
-/// A line of `ip -o address show`: `2: eth0    inet 192.0.2.9/32 scope global deprecated …`.
+/// Parses a line of `ip -o address show`: `2: eth0    inet 192.0.2.9/32 scope global deprecated …`.
 fn found_in(line: &str, ip: IpAddr) -> Option<Found> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let at = words.iter().position(|word| matches!(*word, "inet" | "inet6"))?;
@@ -233,7 +236,7 @@ fn found_in(line: &str, ip: IpAddr) -> Option<Found> {
     (address.parse() == Ok(ip)).then_some(found)
 }
 
-/// The interface in what `ip -o route get` says, if there is nobody between.
+/// The interface in the output of `ip -o route get`, unless the route is local or uses a gateway.
 fn direct_interface(said: &str) -> Option<String> {
     let mut words = said.split_whitespace();
     let is_direct = !said.split_whitespace().any(|word| matches!(word, "via" | "local"));
@@ -256,7 +259,7 @@ mod tests {
         MovingAddress { ip, prefix: 24, interface: interface.map(str::to_owned) }
     }
 
-    /// Answers of `ip` to these words.
+    /// A runner that answers these `ip` arguments with these outputs.
     fn script(lines: &[(&str, &str)]) -> ScriptedRunner {
         let line = |runner: ScriptedRunner, (words, says): &(&str, &str)| {
             runner.prints(format!("{} {words}", IP_PROGRAMS[0]), says)

@@ -25,19 +25,19 @@ pub const MAIN_TABLE: u32 = 254;
 /// Where iproute2 keeps the names of routing tables.
 const TABLE_DIRECTORIES: [&str; 3] = ["/etc/iproute2", "/usr/share/iproute2", "/usr/lib/iproute2"];
 
-/// The kernel answers at once, unless another process holds its lock for all interfaces.
+/// The kernel responds at once, unless another process holds the global RTNL lock.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// The kernel's number for it.
+    /// The kernel's interface index.
     pub index: u32,
-    /// Such as `br0`.
+    /// The interface name, such as `br0`.
     pub name: String,
-    /// In bytes.
+    /// The MTU in bytes.
     pub mtu: u32,
-    /// What drives it.
+    /// The type of the interface.
     pub kind: LinkKind,
     /// The index of the bridge or bond that it is a port of.
     pub controller: Option<u32>,
@@ -53,13 +53,13 @@ pub enum LinkKind {
         /// Without this, the VLANs of its ports have no effect.
         filters_vlans: bool,
     },
-    /// It takes all frames with this tag from its parent.
+    /// A VLAN interface, which receives all frames with this tag from its parent.
     Vlan(u16),
     /// A tap or a tun.
     Tap,
-    /// One end of a virtual cable.
+    /// One end of a veth pair.
     Veth,
-    /// Such as a card or a bond.
+    /// Any other interface, such as a physical NIC or a bond.
     #[default]
     Other,
 }
@@ -107,7 +107,7 @@ async fn ask<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> i
     })
 }
 
-/// A socket in the network namespace of the thread that has opened it.
+/// An rtnetlink socket in the network namespace of the thread that opened it.
 pub struct Netlink {
     handle: Handle,
     connection: JoinHandle<()>,
@@ -120,7 +120,7 @@ impl Drop for Netlink {
 }
 
 impl Netlink {
-    /// Needs a tokio runtime with I/O.
+    /// Opens a socket. Requires a tokio runtime with I/O enabled.
     pub fn open() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         Ok(Self { handle, connection: tokio::spawn(connection) })
@@ -131,7 +131,7 @@ impl Netlink {
         ask(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
     }
 
-    /// `None` if there is no interface with this name.
+    /// Looks up an interface by name; `None` if it does not exist.
     pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
         let found = self.handle.link().get().match_name(name.to_owned()).execute();
         match ask(found.map_ok(Link::from).try_collect::<Vec<_>>()).await {
@@ -154,12 +154,12 @@ impl Netlink {
         self.set(LinkUnspec::new_with_index(link.index).mtu(mtu).build()).await
     }
 
-    /// Lets an interface pass frames.
+    /// Brings an interface up.
     pub async fn set_up(&self, link: &Link) -> io::Result<()> {
         self.set(LinkUnspec::new_with_index(link.index).up().build()).await
     }
 
-    /// Makes an interface a port of a bridge. It is in the bridge's default VLAN then.
+    /// Makes an interface a port of a bridge, in the bridge's default VLAN.
     pub async fn join(&self, link: &Link, bridge: &Link) -> io::Result<()> {
         self.set(LinkUnspec::new_with_index(link.index).controller(bridge.index).build()).await
     }
@@ -231,7 +231,7 @@ impl Netlink {
         .await
     }
 
-    /// Routes what comes from an interface by this table first, for the family of `address`.
+    /// Adds a rule that looks up traffic from an interface in `table`, for the family of `address`.
     pub async fn add_rule(&self, interface: &str, address: IpAddr, table: u32) -> io::Result<()> {
         let rule = self
             .handle
@@ -246,7 +246,7 @@ impl Netlink {
         }
     }
 
-    /// Takes back every [`Netlink::add_rule`] for an interface, which need not exist any more.
+    /// Removes all rules that [`Netlink::add_rule`] added for an interface, which may be gone.
     pub async fn remove_rules(&self, interface: &str, address: IpAddr) -> io::Result<()> {
         let mut rule = RuleMessage::default();
         rule.header.family =
@@ -268,7 +268,7 @@ impl Netlink {
     }
 }
 
-/// The number of the routing table that `ip route` would take this text for.
+/// Resolves the name or number of a routing table as `ip route` does.
 #[must_use]
 pub fn routing_table(name: &str) -> Option<u32> {
     if name == "main" {

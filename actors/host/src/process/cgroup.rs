@@ -1,37 +1,34 @@
-//! Groups of processes in cgroup 2. All methods block.
+//! Control groups (cgroup v2). All methods block and fail with the error of the file operation.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A group, which need not exist.
+/// The path of a cgroup, which need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// The group with this path below the root.
+    /// The cgroup at this path below /sys/fs/cgroup.
     pub fn new(name: impl AsRef<Path>) -> Self {
         Self(Path::new(ROOT).join(name))
     }
 
-    /// The controllers of this machine; none if it uses cgroup 1.
+    /// The available controllers; empty if the machine uses cgroup v1.
     #[must_use]
     pub fn controllers() -> Vec<String> {
         let listed = std::fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
         listed.unwrap_or_default().split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Its directory.
+    /// The cgroup's directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Makes it and the groups above it, all with these controllers.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Creates the cgroup and its ancestors, and enables these controllers for all of them.
     pub fn create(&self, controllers: &[String]) -> io::Result<()> {
         std::fs::create_dir_all(&self.0)?;
         let wanted: String = controllers.iter().map(|name| format!("+{name} ")).collect();
@@ -41,19 +38,16 @@ impl Cgroup {
         above.iter().rev().try_for_each(enable)
     }
 
-    /// Writes one of its files.
+    /// Writes `value` to an interface file of the cgroup.
     ///
     /// # Errors
-    /// What the system says; `NotFound` if there is no such file.
+    /// The OS error; `NotFound` if there is no such file.
     pub fn set(&self, file: &str, value: &str) -> io::Result<()> {
         use io::Write;
         std::fs::File::options().write(true).open(self.0.join(file))?.write_all(value.as_bytes())
     }
 
-    /// Bytes of memory that it uses, without the cache of files.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// The cgroup's memory usage in bytes, excluding the page cache.
     pub fn occupied_bytes(&self) -> io::Result<u64> {
         let stat = self.read("memory.stat")?;
         let values = stat.lines().filter_map(|line| line.split_once(' '));
@@ -61,26 +55,18 @@ impl Cgroup {
         Ok(kept.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum())
     }
 
-    /// Whether it or a group below it has a process.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Whether the cgroup or one of its descendants contains a process.
     pub fn is_populated(&self) -> io::Result<bool> {
         Ok(self.read("cgroup.events")?.lines().any(|line| line == "populated 1"))
     }
 
-    /// Its own processes.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// The processes in this cgroup, excluding its descendants.
     pub fn pids(&self) -> io::Result<Vec<u32>> {
         Ok(self.read("cgroup.procs")?.lines().filter_map(|pid| pid.parse().ok()).collect())
     }
 
-    /// Kills all processes in and below it, and removes it once they are gone. False until then.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Kills all processes in the cgroup and its descendants, or removes the cgroup if none is
+    /// left. Call this repeatedly until it returns true.
     pub fn kill_and_remove(&self) -> io::Result<bool> {
         if self.is_populated()? {
             return match self.set("cgroup.kill", "1") {
@@ -108,14 +94,14 @@ impl Cgroup {
         below.try_for_each(|path| Self(path).kill_each())
     }
 
-    /// Empty if the group does not exist.
+    /// Reads an interface file; the result is empty if the cgroup does not exist.
     fn read(&self, file: &str) -> io::Result<String> {
         let bytes = crate::fs::durable::read(&self.0.join(file))?;
         Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
     }
 }
 
-/// The files of a group cannot be removed; they go with its directory.
+/// Removes only directories: a cgroup's files cannot be unlinked, and vanish with its directory.
 fn remove_tree(path: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;

@@ -1,25 +1,24 @@
-//! A program to run, what it gave back, and how it failed.
+//! External commands: their description, output and errors.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a program may take if nothing else is said. Lower and tools fail on a busy machine;
-/// higher and a hung tool holds its caller's lock that long.
+/// The default timeout of a command. A shorter one would make tools fail on a busy machine; with a
+/// longer one, a hung tool would hold its caller's lock for longer.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// Most bytes taken from either output of a program. The longest that we parse (a list of logical
-/// volumes of a full node) has under 1 MiB. Lower would cut such lists; higher lets a broken tool
-/// take that much memory.
+/// Maximum number of bytes captured from each of stdout and stderr, which bounds the memory that a
+/// broken tool can use. The longest output that we parse (a full node's logical volumes) is under
+/// 1 MiB.
 pub const OUTPUT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Most bytes of an output that an error repeats: enough for a tool's last twenty lines, little
-/// enough for a job's log.
+/// Maximum number of output bytes quoted in an error: about twenty lines, which suits a job's log.
 const TAIL_BYTES_MAX: usize = 2048;
 
-/// A program to run: absolute path, arguments, and an environment that is empty but for `PATH` and
-/// `LC_ALL=C`, so that its words do not depend on who started us.
+/// A program to run, with an absolute path and arguments. By default its environment contains only
+/// `PATH` and `LC_ALL=C`, so that its output does not depend on how the daemon was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     program: PathBuf,
@@ -30,7 +29,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A program without arguments, in `/`, with the default time.
+    /// Creates a command without arguments that runs in `/` with the default timeout.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         let env = BTreeMap::from([
             ("PATH".into(), "/usr/sbin:/usr/bin:/sbin:/bin".into()),
@@ -45,35 +44,35 @@ impl Command {
         }
     }
 
-    /// One more argument.
+    /// Appends an argument.
     #[must_use]
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
         self.args.push(arg.into());
         self
     }
 
-    /// More arguments.
+    /// Appends several arguments.
     #[must_use]
     pub fn args<A: Into<OsString>>(mut self, args: impl IntoIterator<Item = A>) -> Self {
         self.args.extend(args.into_iter().map(Into::into));
         self
     }
 
-    /// One more variable of the environment.
+    /// Sets an environment variable.
     #[must_use]
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.env.insert(name.into(), value.into());
         self
     }
 
-    /// These variables and no others, for programs that are promised just that.
+    /// Replaces the whole environment, for programs whose interface specifies it exactly.
     #[must_use]
     pub fn only_env<V: Into<OsString>>(mut self, env: impl IntoIterator<Item = (V, V)>) -> Self {
         self.env = env.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         self
     }
 
-    /// The directory to run in.
+    /// Sets the working directory.
     #[must_use]
     pub fn cwd(mut self, cwd: impl Into<PathBuf>) -> Self {
         self.cwd = cwd.into();
@@ -87,44 +86,44 @@ impl Command {
         set.fold(self, |command, (name, value)| command.env(name, value))
     }
 
-    /// How long it may take; then it is killed.
+    /// Sets the time after which the program is killed.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The program.
+    /// The path of the program.
     #[must_use]
     pub fn program(&self) -> &Path {
         &self.program
     }
 
-    /// Its arguments.
+    /// The arguments, without the program's name.
     #[must_use]
     pub fn arguments(&self) -> &[OsString] {
         &self.args
     }
 
-    /// Its environment.
+    /// The complete environment.
     #[must_use]
     pub fn environment(&self) -> &BTreeMap<OsString, OsString> {
         &self.env
     }
 
-    /// Its directory.
+    /// The working directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.cwd
     }
 
-    /// How long it may take.
+    /// The time after which the program is killed.
     #[must_use]
     pub fn deadline(&self) -> Duration {
         self.timeout
     }
 
-    /// As it would be typed in a shell.
+    /// The command line, quoted as for a shell.
     #[must_use]
     pub fn line(&self) -> String {
         let mut line = quoted(self.program.as_os_str());
@@ -136,7 +135,7 @@ impl Command {
     }
 }
 
-/// A word as a shell needs it.
+/// Quotes a word for a shell, if necessary.
 fn quoted(word: &OsStr) -> String {
     let word = word.to_string_lossy();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@%".contains(c);
@@ -149,9 +148,9 @@ fn quoted(word: &OsStr) -> String {
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitStatus {
-    /// By itself, with this code.
+    /// It exited with this code.
     Code(i32),
-    /// By this signal.
+    /// It was killed by this signal.
     Signal(i32),
 }
 
@@ -172,78 +171,78 @@ impl std::fmt::Display for ExitStatus {
     }
 }
 
-/// What a program that succeeded has said.
+/// The output of a program that succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// On its standard output.
+    /// The captured standard output.
     pub stdout: Vec<u8>,
-    /// On its standard error.
+    /// The captured standard error.
     pub stderr: Vec<u8>,
 }
 
 impl Output {
-    /// Its standard output as text; bytes that are not become replacement characters.
+    /// The standard output as text. Invalid UTF-8 becomes replacement characters.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 }
 
-/// Why a program did not do its work.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// Its path depends on where we stand.
+    /// The program's path is relative.
     #[error("program path {program} is not absolute")]
     NotAbsolute {
         /// The path.
         program: PathBuf,
     },
-    /// It is not there.
+    /// The program does not exist.
     #[error("program {program} does not exist")]
     NotFound {
         /// The path.
         program: PathBuf,
     },
-    /// It is there, but could not be started.
+    /// The program exists, but could not be started.
     #[error("could not start `{command_line}`")]
     CannotStart {
-        /// What was to run.
+        /// The command, quoted as for a shell.
         command_line: String,
-        /// Why not.
+        /// The OS error.
         #[source]
         source: std::io::Error,
     },
-    /// Its end could not be observed.
+    /// Waiting for the program failed.
     #[error("lost track of `{command_line}`")]
     Lost {
-        /// What ran.
+        /// The command, quoted as for a shell.
         command_line: String,
-        /// Why.
+        /// The OS error.
         #[source]
         source: std::io::Error,
     },
-    /// It was killed for taking too long.
+    /// The program was killed because it timed out.
     #[error("`{command_line}` was killed after {timeout:?}; stderr ends: {stderr_tail:?}")]
     TimedOut {
-        /// What ran.
+        /// The command, quoted as for a shell.
         command_line: String,
-        /// The time it had.
+        /// The timeout that expired.
         timeout: Duration,
         /// The end of its standard output.
         stdout_tail: String,
         /// The end of its standard error.
         stderr_tail: String,
     },
-    /// It said more than we take.
+    /// The program wrote more than [`OUTPUT_BYTES_MAX`] bytes to stdout or stderr.
     #[error("`{command_line}` wrote more than {OUTPUT_BYTES_MAX} bytes")]
     OutputTooLong {
-        /// What ran.
+        /// The command, quoted as for a shell.
         command_line: String,
     },
-    /// It failed.
+    /// The program exited with a non-zero code or was killed by a signal.
     #[error("`{command_line}` ended with {status}; stderr ends: {stderr_tail:?}")]
     Failed {
-        /// What ran.
+        /// The command, quoted as for a shell.
         command_line: String,
         /// How it ended.
         status: ExitStatus,
@@ -252,18 +251,18 @@ pub enum CommandError {
         /// The end of its standard error.
         stderr_tail: String,
     },
-    /// A scripted runner does not know it.
+    /// A scripted runner did not expect this command.
     #[cfg(any(test, feature = "testing"))]
     #[error("`{command_line}` is not in the script; next would be: {expected}")]
     Unscripted {
-        /// What was to run.
+        /// The command, quoted as for a shell.
         command_line: String,
         /// The next line of the script.
         expected: String,
     },
 }
 
-/// The end of an output, for an error.
+/// The end of an output as trimmed text, for use in an error.
 #[must_use]
 pub fn tail(output: &[u8]) -> String {
     let start = output.len().saturating_sub(TAIL_BYTES_MAX);

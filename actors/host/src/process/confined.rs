@@ -1,8 +1,8 @@
-//! Programs that read untrusted files, such as images of disks.
+//! A sandbox for programs that read untrusted files, such as disk images.
 //!
-//! Such a program gets two open descriptors. It runs as a user that owns no files. Landlock, where
-//! the kernel has it, keeps it from opening anything but system programs and libraries, and newer
-//! kernels also from using the network. If the daemon is not root, the program runs as its user.
+//! Such a program gets two open descriptors, and runs as a user that owns no files. If the kernel
+//! supports Landlock, the program can open only system programs and libraries; newer kernels also
+//! block its network access. If the daemon is not root, the program runs as the daemon's user.
 //!
 //! These calls block their thread.
 
@@ -30,22 +30,22 @@ use crate::accounts::own_uid;
 use crate::process::command::{Command, CommandError, ExitStatus, tail};
 use crate::process::runner::cannot_start;
 
-/// User and group of these programs. Debian and systemd both keep this number free, so nothing else
-/// runs as this user and no file belongs to it.
+/// The user and group id of sandboxed programs. Debian and systemd both leave this id unassigned,
+/// so no other process uses it and it owns no files.
 const NOBODY_ELSE: u32 = 65_533;
 
-/// Sets the limits below for the program that it becomes.
+/// Sets the resource limits below, and then executes the program.
 const PRLIMIT: &str = "/usr/bin/prlimit";
 
-/// Most address space. Lower would refuse images that `xz` packed with a large dictionary (1.5 GiB
-/// at most); higher lets a hostile image take that much of the node's memory.
+/// The address space limit, which bounds the memory that a hostile image can consume. It must allow
+/// for images that `xz` compressed with a large dictionary (up to 1.5 GiB).
 const ADDRESS_SPACE_BYTES_MAX: u64 = 4 << 30;
 
-/// Most bytes that it writes into one file: its messages, as it has no other. Lower cuts them;
-/// higher only takes memory.
+/// The file size limit. The program's only regular file is the one in memory that collects its
+/// stderr, so this bounds the length of its messages.
 const MESSAGES_BYTES_MAX: u64 = 64 * 1024;
 
-/// What it may open, for reading: itself and its libraries.
+/// The paths that the program may read: executables and libraries.
 const SYSTEM: [&str; 9] = [
     "/bin",
     "/etc/ld.so.cache",
@@ -58,7 +58,7 @@ const SYSTEM: [&str; 9] = [
     "/usr/libexec",
 ];
 
-/// A running program. Dropping it kills the program.
+/// A program that runs in the sandbox. Dropping this value kills the program.
 pub struct Confined {
     command: Command,
     child: Child,
@@ -68,11 +68,11 @@ pub struct Confined {
 }
 
 impl Confined {
-    /// Starts a program between these descriptors. It is killed when it makes no
-    /// [progress](Self::progress) for the time that the command may take.
+    /// Starts a program with these descriptors as its stdin and stdout. It is killed if no
+    /// [progress](Self::progress) is reported for the duration of the command's timeout.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// [`CommandError::NotFound`] or [`CommandError::CannotStart`].
     pub fn start(command: Command, stdin: OwnedFd, stdout: OwnedFd) -> Result<Self, CommandError> {
         if !command.program().exists() {
             return Err(CommandError::NotFound { program: command.program().to_owned() });
@@ -85,7 +85,7 @@ impl Confined {
         let (signs, received) = channel();
         let (started, child) = channel();
         let patience = command.deadline();
-        // A thread of its own, because it can never open anything else again.
+        // Landlock restricts the calling thread for good, so the program needs a dedicated thread.
         let work = move || {
             let child = start_restricted(os);
             let pid = child.as_ref().ok().map(Child::id);
@@ -99,16 +99,17 @@ impl Confined {
         Ok(Self { command, child, messages, signs, watcher: Some(watcher) })
     }
 
-    /// Through which to tell that the program has done something.
+    /// Returns a handle for reporting that the program is making progress.
     #[must_use]
     pub fn progress(&self) -> Progress {
         Progress(self.signs.clone())
     }
 
-    /// Waits for its end.
+    /// Waits for the program to exit.
     ///
     /// # Errors
-    /// When it failed or was killed.
+    /// [`CommandError::Failed`] if it failed, [`CommandError::TimedOut`] if it stalled, or
+    /// [`CommandError::Lost`] if waiting failed.
     pub fn end(mut self) -> Result<(), CommandError> {
         let command_line = self.command.line();
         let (status, was_killed) = match self.reap() {
@@ -129,16 +130,16 @@ impl Confined {
         Err(CommandError::Failed { command_line, status, stdout_tail, stderr_tail })
     }
 
-    /// How it ended, and whether it was killed for doing nothing.
+    /// Returns the exit status, and whether the watchdog killed the program for lack of progress.
     fn reap(&mut self) -> io::Result<(std::process::ExitStatus, bool)> {
-        // Its number stays taken until the watcher has ended, who might still use it.
+        // Do not reap yet: the pid must stay reserved while the watchdog might still signal it.
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
         while let Err(errno) = waitid(Id::Pid(pid_of(self.child.id())), flags) {
             if errno != Errno::EINTR {
                 return Err(errno.into());
             }
         }
-        // Fails when it has killed the program.
+        // Sending fails if the watchdog has already killed the program and exited.
         let _over = self.signs.send(Sign::Ended);
         let watcher = self.watcher.take();
         let was_killed = watcher.is_some_and(|watcher| watcher.join().unwrap_or_default());
@@ -164,7 +165,7 @@ impl Drop for Confined {
     }
 }
 
-/// Tells that a [`Confined`] program has done something.
+/// Reports the progress of a [`Confined`] program to its watchdog.
 #[derive(Clone)]
 pub struct Progress(Sender<Sign>);
 
@@ -174,14 +175,14 @@ enum Sign {
 }
 
 impl Progress {
-    /// It has done something just now.
+    /// Reports progress, which restarts the timeout.
     pub fn made(&self) {
-        // Fails when the program was killed already, which its end tells.
+        // Sending fails if the program was already killed; waiting for it reports that.
         let _killed = self.0.send(Sign::AtWork);
     }
 }
 
-/// Kills the program when nothing comes for that long; says whether it did.
+/// Kills the program if no event arrives within `timeout`. Returns whether it was killed.
 fn watch(pid: u32, signs: &Receiver<Sign>, patience: Duration) -> bool {
     loop {
         match signs.recv_timeout(patience) {
@@ -195,7 +196,7 @@ fn watch(pid: u32, signs: &Receiver<Sign>, patience: Duration) -> bool {
     }
 }
 
-/// Ends with our ends of its descriptors closed, so that each side sees the other's end.
+/// Consumes the command, which closes our copies of its descriptors, so that both sides see EOF.
 fn start_restricted(mut os: std::process::Command) -> io::Result<Child> {
     restrict()?;
     os.spawn()
@@ -237,7 +238,7 @@ fn prepare(
     os
 }
 
-/// Takes from this thread, and from all that it starts, whatever the kernel can take.
+/// Restricts this thread and its children as far as the kernel's Landlock version allows.
 fn restrict() -> io::Result<()> {
     let restricted = || -> Result<_, RulesetError> {
         let known = ABI::V6;
@@ -260,7 +261,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs a shell script between a file of `input` and a pipe, and gives what it wrote.
+    /// Runs a shell script with `input` on stdin, and returns its stdout and its result.
     fn run(script: &str, input: &str, patience: Duration) -> (String, Result<(), CommandError>) {
         let mut stdin = tempfile::tempfile().expect("made");
         stdin.write_all(input.as_bytes()).expect("written");

@@ -1,8 +1,8 @@
-//! What programs leave behind when they end: their own children, which become ours.
+//! Adopts and reaps orphans: the children of programs that have exited.
 //!
-//! A guest is such a child: QEMU starts it in the background and ends. As its parent we learn which
-//! signal ended it ([`ProcessIdentity::ending_signal`]). After a restart of the daemon the parent
-//! is the first process of the machine, and the signal stays unknown.
+//! A guest is such an orphan, because QEMU daemonizes. As its parent, we learn which signal killed
+//! it ([`ProcessIdentity::ending_signal`]). After the daemon restarts, the guest's parent is init,
+//! and the signal stays unknown.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,21 +16,22 @@ use nix::unistd::Pid;
 use crate::process::ProcessIdentity;
 use crate::process::{ProcessError, is_zombie};
 
-/// Pause between two checks for dead orphans. Lower could take the exit status of a child from the
-/// code that waits for it; higher keeps dead orphans in the process table for longer.
+/// The interval between checks for zombies. A shorter one could reap a child before its owner waits
+/// for it; a longer one keeps zombies in the process table for longer.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Orphans that were dead at the last look.
+/// Reaps orphans. Remembers which children were zombies at the last check.
 #[derive(Debug, Default)]
 pub struct Orphans {
     dead: BTreeSet<i32>,
 }
 
 impl Orphans {
-    /// Makes this process the parent of all that its programs leave behind from now on.
+    /// Makes this process a child subreaper, so that it becomes the parent of future orphans.
     ///
     /// # Errors
-    /// When the kernel refuses, or does not list the children of a process.
+    /// [`ProcessError::Adopt`] if the kernel refuses, or [`ProcessError::Read`] if /proc does not
+    /// list the children of a process.
     pub fn adopt() -> Result<Self, ProcessError> {
         children()?;
         set_child_subreaper(true).map_err(|source| ProcessError::Adopt { source })?;
@@ -47,10 +48,10 @@ impl Orphans {
         }
     }
 
-    /// Removes those that were dead at the last look too: nobody waits for them.
+    /// Reaps the children that were already zombies at the last check, as no one waits for them.
     ///
     /// # Errors
-    /// When /proc cannot be read.
+    /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
     pub fn reap(&mut self) -> Result<(), ProcessError> {
         let mut dead = BTreeSet::new();
         for pid in children()? {
@@ -70,7 +71,7 @@ impl Orphans {
     }
 }
 
-/// The processes whose parent we are.
+/// The pids of this process's children.
 fn children() -> Result<Vec<i32>, ProcessError> {
     let threads = "/proc/self/task";
     let unreadable = |path: &std::path::Path| {

@@ -1,4 +1,4 @@
-//! Running programs for real.
+//! The [`CommandRunner`] trait, and its implementation that runs real processes.
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::OwnedFd;
@@ -16,27 +16,27 @@ use tokio::process::Child;
 use crate::process::ProcessIdentity;
 use crate::process::command::{Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, tail};
 
-/// How long we read on after a program has ended, when a child of it holds its outputs open. Lower
-/// may cut the output of a pipeline; higher delays every command that leaves a child behind.
+/// How long to keep reading after a program exits while one of its children holds the pipes open.
+/// Less could truncate a pipeline's output; more delays every command that leaves a child behind.
 const PIPE_GRACE: Duration = Duration::from_secs(1);
 
-/// Bytes taken from a pipe at once; an eighth of what Linux keeps in one.
+/// The size of one read from a pipe: an eighth of Linux's default pipe capacity.
 const READ_BYTES: usize = 8192;
 
-/// Something that runs programs.
+/// Runs external programs.
 pub trait CommandRunner: Send + Sync + 'static {
-    /// Runs a program to its end. Dropping the future kills it.
+    /// Runs a program to completion. Dropping the future kills it.
     ///
     /// # Errors
-    /// When it cannot be started, fails, takes too long or says too much.
+    /// A [`CommandError`] if it cannot be started, fails, times out or writes too much output.
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>>;
 
-    /// Starts a program that goes on when we end: in its own process group (so that a signal to our
-    /// terminal's group does not reach it), no input, its outputs appended to `log`. Its deadline
-    /// means nothing.
+    /// Starts a program that outlives this process. It gets its own process group, so that signals
+    /// from our terminal do not reach it. It has no stdin, its output is appended to `log`, and the
+    /// command's timeout is ignored.
     ///
     /// # Errors
-    /// When it cannot be started or has ended at once.
+    /// A [`CommandError`] if it cannot be started or exits immediately.
     fn spawn_daemon(
         &self,
         command: Command,
@@ -54,10 +54,10 @@ pub trait CommandRunner: Send + Sync + 'static {
     }
 
     /// Reads a file in `/proc` or `/sys` of that machine. Backends learn the kernel's state this
-    /// way, so that a recording has it together with the commands that have changed it.
+    /// way, so that a recording captures that state along with the commands that changed it.
     ///
     /// # Errors
-    /// Fails if the file does not exist or cannot be read.
+    /// The OS error if the file does not exist or cannot be read.
     fn read_kernel_file(&self, path: &Path) -> std::io::Result<String> {
         std::fs::read_to_string(path)
     }
@@ -85,8 +85,8 @@ impl CommandRunner for RealRunner {
     }
 }
 
-/// A program that talks to us through a socket, which is its input and output. It has
-/// no deadline, and runs on when this is dropped: closing the other end is what tells it to stop.
+/// A child process whose stdin and stdout are a socket. It has no timeout, and keeps running when
+/// this value is dropped. To stop it, close the other end of the socket.
 #[derive(Debug)]
 pub struct Connected {
     child: Child,
@@ -96,7 +96,7 @@ pub struct Connected {
 /// Why a [`Connected`] program did not end successfully.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectedError {
-    /// It has failed.
+    /// The program exited unsuccessfully.
     #[error("{log_tail} ({status})")]
     Failed {
         /// The last lines of its log.
@@ -104,16 +104,16 @@ pub enum ConnectedError {
         /// How it ended.
         status: std::process::ExitStatus,
     },
-    /// It could not be waited for.
+    /// Waiting for the program failed.
     #[error(transparent)]
     Wait(std::io::Error),
 }
 
 impl Connected {
-    /// Starts it. Its errors are written to `log`, which unlike a pipe outlives us.
+    /// Starts the program. Its stderr goes to the file `log`, which unlike a pipe outlives us.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// [`CommandError::NotAbsolute`], [`CommandError::NotFound`] or [`CommandError::CannotStart`].
     pub fn start(command: &Command, end: OwnedFd, log: &Path) -> Result<Self, CommandError> {
         let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
         let stderr = File::create(log).map_err(failed)?;
@@ -123,10 +123,10 @@ impl Connected {
         Ok(Self { child, log: log.to_owned() })
     }
 
-    /// Waits for its end. Cancel-safe.
+    /// Waits for the program to exit. Cancel-safe.
     ///
     /// # Errors
-    /// When it has failed, or cannot be waited for.
+    /// [`ConnectedError::Failed`] if it failed, or [`ConnectedError::Wait`] if waiting failed.
     pub async fn ended(&mut self) -> Result<(), ConnectedError> {
         let status = self.child.wait().await.map_err(ConnectedError::Wait)?;
         if status.success() {
@@ -153,7 +153,7 @@ fn prepare(command: &Command) -> Result<tokio::process::Command, CommandError> {
 }
 
 pub(crate) fn cannot_start(command: &Command, source: std::io::Error) -> CommandError {
-    // The directory may be what is missing, therefore the second question.
+    // `NotFound` may also refer to the working directory, so check the program itself.
     if source.kind() == std::io::ErrorKind::NotFound && !command.program().exists() {
         return CommandError::NotFound { program: command.program().to_owned() };
     }
@@ -169,7 +169,7 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let child = os.spawn().map_err(|source| cannot_start(command, source))?;
     let ended = || failed(std::io::Error::other("it exited immediately; see its log"));
     let pid = child.id().ok_or_else(ended)?;
-    // Tokio reaps the child when it ends, although nobody waits for it.
+    // Tokio reaps a dropped child in the background when it exits.
     drop(child);
     ProcessIdentity::of(pid)
         .map_err(|error| failed(std::io::Error::other(error)))?
@@ -233,14 +233,14 @@ async fn wait_and_read(
         biased;
         _ = &mut reading => child.wait().await,
         status = child.wait() => {
-            // Over the time, what was read so far is what there is.
+            // On timeout, keep the output that has been read so far.
             let _cut = tokio::time::timeout(PIPE_GRACE, reading).await;
             status
         }
     }
 }
 
-/// Kills the program with its children, and waits for its end so that no zombie is left.
+/// Kills the program's process group, and waits for the program so that no zombie is left.
 async fn kill_group(group: Option<u32>, child: &mut Child) {
     if let Some(pid) = group.and_then(|pid| i32::try_from(pid).ok())
         && let Err(error) = killpg(Pid::from_raw(pid), Signal::SIGKILL)
@@ -252,7 +252,7 @@ async fn kill_group(group: Option<u32>, child: &mut Child) {
     }
 }
 
-/// An output as far as it was read.
+/// The output captured from one pipe so far.
 #[derive(Default)]
 struct Captured {
     bytes: Vec<u8>,
@@ -260,7 +260,7 @@ struct Captured {
 }
 
 impl Captured {
-    /// Reads to the end; beyond the limit it reads on without keeping, so that the program can end.
+    /// Reads until EOF. Data beyond the limit is discarded, so that the program does not block.
     async fn read(&mut self, pipe: Option<impl AsyncRead + Unpin>) {
         let Some(mut pipe) = pipe else { return };
         let mut piece = [0; READ_BYTES];

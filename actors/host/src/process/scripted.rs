@@ -1,4 +1,4 @@
-//! A runner that runs nothing: it answers from a script.
+//! A [`CommandRunner`] for tests that returns scripted results instead of running programs.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -20,21 +20,21 @@ struct Line {
     answer: Answer,
 }
 
-/// Expects commands in the order of its script and answers as written there; clones share the
-/// script. Anything else is an error that says what was next.
+/// Expects commands in the order of its script, and returns the scripted results. Any other command
+/// fails with [`CommandError::Unscripted`]. Clones share the script.
 #[derive(Clone, Default)]
 pub struct ScriptedRunner {
     script: Arc<Mutex<VecDeque<Line>>>,
 }
 
 impl ScriptedRunner {
-    /// An empty script.
+    /// Creates a runner with an empty script.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Next comes this command ([`Command::line`]), which ends so.
+    /// Expects this command line ([`Command::line`]) next, and answers with `result`.
     #[must_use]
     pub fn run_line(
         self,
@@ -45,14 +45,14 @@ impl ScriptedRunner {
         self
     }
 
-    /// Next comes this command, which prints this text and succeeds.
+    /// Expects this command line next, and answers with success and this output.
     #[must_use]
     pub fn prints(self, command_line: impl Into<String>, stdout: &str) -> Self {
         let output = Output { stdout: stdout.into(), stderr: Vec::new() };
         self.run_line(command_line, Ok(output))
     }
 
-    /// Next this program is left running, as this process.
+    /// Expects this command line to be spawned as a daemon next, and answers with `result`.
     #[must_use]
     pub fn daemon_line(
         self,
@@ -63,7 +63,7 @@ impl ScriptedRunner {
         self
     }
 
-    /// What is still expected.
+    /// The command lines that are still expected.
     #[must_use]
     pub fn remaining(&self) -> Vec<String> {
         let script = self.script.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,17 +13,17 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 /// One end of a terminal that passes all bytes unchanged.
 #[derive(Debug)]
 pub struct Terminal {
-    /// What the other end writes. Fails when that end is closed.
+    /// Reads what the other end writes. Fails once that end is closed.
     pub output: Receiver,
-    /// What the other end reads.
+    /// Writes to the other end.
     pub input: Sender,
 }
 
 impl Terminal {
-    /// Opens one that another program has made.
+    /// Opens a terminal that another program has created, in raw mode.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error if `path` cannot be opened or is not a terminal.
     pub fn open(path: &Path) -> io::Result<Self> {
         let end = open_raw(path)?;
         let output = Receiver::from_owned_fd_unchecked(end.try_clone()?)?;

@@ -1,4 +1,4 @@
-//! The file of the records: frames of changes, read by many, written by whoever holds the lock.
+//! The log file of a record store: a sequence of frames, appended by the holder of the lock.
 //!
 //! ```text
 //! frame   = length of the body (u32 LE)   checksum of the body (u64 LE)   body
@@ -6,8 +6,8 @@
 //! change  = length of the name (u16 LE)  name  0 | 1 length (u32 LE) bytes
 //! ```
 //!
-//! A writer that is killed leaves at most one torn frame at the end, which nobody was told of; the
-//! next writer cuts it off. Anything else that cannot be read is damage, and is said.
+//! A killed writer leaves at most one torn frame at the end. That frame was never acknowledged, so
+//! the next writer truncates it. A frame with a valid checksum but an invalid body is an error.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -17,48 +17,46 @@ use std::path::Path;
 
 use crate::fs::durable;
 
-/// The file. The name is not that of a record.
+/// The name of the log file. It is not a valid record name.
 const NAME: &str = ".records";
 
-/// The file being made anew.
+/// The temporary name of the file during compaction.
 const NEW_NAME: &str = ".records.new";
 
-/// Length and checksum of a frame.
+/// The size of a frame header: length and checksum.
 const HEAD_BYTES: usize = 12;
 
-/// A file smaller than this is never made anew. Lower rewrites a small world again and again,
-/// higher keeps more of what nobody needs.
+/// Smaller files are never compacted. This avoids rewriting a small store again and again.
 const REWRITE_BYTES_MIN: u64 = 1024 * 1024;
 
-/// How much larger than what it holds a file may become. Lower rewrites more often, higher makes a
-/// process that comes to it read more.
+/// A file is compacted when it exceeds this multiple of its live data. Lower rewrites more often;
+/// higher makes a new process read more.
 const WASTE_FACTOR: u64 = 4;
 
-/// By which part of itself a file has to grow before it is looked at again for waste. Every look
-/// goes through all records, and every access to them would wait for it. Lower makes accesses to a
-/// large world slow, higher lets the file grow by that much more.
+/// A file must grow by its size divided by this before it is checked for compaction again. The
+/// check visits all records and blocks every access, so it must be rare for a large store.
 const GROWTH_PART: u64 = 4;
 
-/// One changed record; without bytes it is gone.
+/// A change to one record. `bytes` is `None` if the record was removed.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) name: String,
     pub(super) bytes: Option<Vec<u8>>,
 }
 
-/// The file as far as this process has read it.
+/// The open log file, and how much of it this process has read.
 #[derive(Debug)]
 pub(super) struct LogFile {
     file: File,
     inode: u64,
-    /// Everything before this is in memory.
+    /// All frames before this offset are applied in memory.
     read_bytes: u64,
-    /// The size from which on it is looked for waste.
+    /// The file size at which to check for compaction next.
     weigh_at_bytes: u64,
 }
 
 impl LogFile {
-    /// Brings `records` up to date with the file. The lock is held.
+    /// Brings `records` up to date with the file. The caller must hold the lock.
     pub(super) fn follow(
         directory: &Path,
         known: Option<Self>,
@@ -90,7 +88,7 @@ impl LogFile {
         Ok(Self { file, inode, read_bytes: 0, weigh_at_bytes: REWRITE_BYTES_MIN })
     }
 
-    /// Makes the file anew with only what there is.
+    /// Compacts the log: replaces the file with one that contains only the live records.
     pub(super) fn rewrite(
         directory: &Path,
         records: &BTreeMap<String, Vec<u8>>,
@@ -108,7 +106,7 @@ impl LogFile {
         Ok(log)
     }
 
-    /// Reads what others have appended, and cuts off what one of them could not finish.
+    /// Applies the frames that others have appended, and truncates a torn frame at the end.
     fn read_on(&mut self, path: &Path, records: &mut BTreeMap<String, Vec<u8>>) -> io::Result<()> {
         let length = self.file.metadata()?.len();
         if length <= self.read_bytes {
@@ -160,7 +158,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Whether most of the file is what nobody needs, as far as it was looked for since it grew.
+    /// Whether most of the file is obsolete. Returns false until the file is due for a check.
     pub(super) fn is_wasteful(&mut self, records: &BTreeMap<String, Vec<u8>>) -> bool {
         if self.read_bytes < self.weigh_at_bytes {
             return false;
@@ -178,7 +176,7 @@ fn take<'a>(rest: &mut &'a [u8], n: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// The body of the next frame and what follows it; `None` if it is not whole.
+/// The body of the next frame and the bytes after it; `None` if the frame is torn.
 fn next_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = bytes;
     let length = u32::from_le_bytes(take(&mut rest, 4)?.try_into().ok()?);
@@ -187,7 +185,7 @@ fn next_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     (checksum(body) == sum).then_some((body, rest))
 }
 
-/// Makes the changes of a frame; `None` if it is no frame of ours.
+/// Applies the changes in a frame body; `None` if the body is malformed.
 fn apply(body: &[u8], records: &mut BTreeMap<String, Vec<u8>>) -> Option<()> {
     let mut rest = body;
     while !rest.is_empty() {
@@ -206,7 +204,7 @@ fn apply(body: &[u8], records: &mut BTreeMap<String, Vec<u8>>) -> Option<()> {
     Some(())
 }
 
-/// FNV-1a: tells a torn frame from a whole one, which is all that is needed.
+/// FNV-1a, which is sufficient to detect a torn frame.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| {
         (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -218,7 +216,7 @@ fn damaged(path: &Path, at: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// The records of a directory that was written before there was a log: one file each.
+/// Reads the legacy format, in which each record is a file in the directory.
 fn read_old_form(directory: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut records = BTreeMap::new();
     for entry in std::fs::read_dir(directory)? {

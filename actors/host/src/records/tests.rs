@@ -1,4 +1,4 @@
-//! What is kept, for whom, and what a killed process leaves behind.
+//! Tests of the record store: persistence, sharing, and recovery after a killed writer.
 
 use super::*;
 
