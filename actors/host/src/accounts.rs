@@ -45,9 +45,11 @@ pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
 
 /// Whether one line of an id map covers the inclusive range `ids`. Each line holds the first id
 /// inside the namespace, the first id outside, and the count.
-fn maps(text: &str, (first, last): (u32, u32)) -> bool {
+fn maps(text: &str, ids: (u32, u32)) -> bool {
+    let (first, last) = ids;
     text.lines().any(|line| {
-        let numbers: Vec<u64> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+        let numbers: Vec<u64> =
+            line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
         let [from, _, count] = numbers[..] else { return false };
         from <= first.into() && from + count > last.into()
     })
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_exist_is_nobody() {
+    fn unknown_users_and_groups_are_none() {
         assert_eq!(account_named("gantry-no-such-user").expect("looked up"), None);
         assert_eq!(account(0xffff_fff0).expect("looked up"), None);
         assert_eq!(group_named("gantry-no-such-group").expect("looked up"), None);

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_give_the_result() {
+    async fn both_executors_return_the_result() {
         assert_eq!(run_blocking(&Pool, || 7).await, Ok(7));
         assert_eq!(run_blocking(&Inline, || 7).await, Ok(7));
     }

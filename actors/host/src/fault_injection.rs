@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hang_never_ends_and_the_hook_sees_where_it_is() {
+    async fn hook_can_hang_at_a_specific_crash_point() {
         let injector = Injector::<u8>::default();
         injector.set_crash_hook(Some(Arc::new(|effect, point| {
             let here = effect == 1 && point == CrashPoint::AfterEffect;

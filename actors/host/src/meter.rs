@@ -70,14 +70,14 @@ fn entries(dir: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
 }
 
 fn named(dir: &str, prefix: String) -> impl Iterator<Item = PathBuf> {
-    let has_it = move |name: &std::ffi::OsStr| name.to_string_lossy().starts_with(&prefix);
-    entries(dir).filter(move |path| path.file_name().is_some_and(&has_it))
+    let has_prefix = move |name: &std::ffi::OsStr| name.to_string_lossy().starts_with(&prefix);
+    entries(dir).filter(move |path| path.file_name().is_some_and(&has_prefix))
 }
 
 /// Parses the whitespace-separated fields at these indexes. Missing or invalid fields are 0.
-fn words<const N: usize>(line: &str, places: [usize; N]) -> [u64; N] {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    places.map(|place| words.get(place).and_then(|word| word.parse().ok()).unwrap_or_default())
+fn words<const N: usize>(line: &str, indexes: [usize; N]) -> [u64; N] {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    indexes.map(|index| fields.get(index).and_then(|word| word.parse().ok()).unwrap_or_default())
 }
 
 /// The number that follows `key` on the first line that consists of `key` and a number.
@@ -86,7 +86,9 @@ fn after(text: &str, key: &str) -> Option<u64> {
 }
 
 fn sum(pairs: impl Iterator<Item = [u64; 2]>) -> [u64; 2] {
-    pairs.fold([0; 2], |all, one| [all[0].saturating_add(one[0]), all[1].saturating_add(one[1])])
+    pairs.fold([0; 2], |total, pair| {
+        [total[0].saturating_add(pair[0]), total[1].saturating_add(pair[1])]
+    })
 }
 
 fn statistics(device: &Path, names: [&str; 2]) -> [u64; 2] {
@@ -103,14 +105,17 @@ fn machine() -> Option<Counters> {
     // Stacked devices, such as bridges and logical volumes, would count the same bytes again.
     let physical = |dir| entries(dir).filter(|device| device.join("device").exists());
     let sectors = physical("/sys/block").map(|disk| words(&text(disk.join("stat")), [2, 6]));
-    let own =
-        |it: &PathBuf| !it.file_name().unwrap_or_default().to_string_lossy().starts_with("vif");
-    let interfaces = physical("/sys/class/net").filter(own);
+    let is_host_interface = |interface: &PathBuf| {
+        !interface.file_name().unwrap_or_default().to_string_lossy().starts_with("vif")
+    };
+    let interfaces = physical("/sys/class/net").filter(is_host_interface);
     Some(Counters {
         cpu_us: busy_ticks(&text("/proc/stat")) * TICK_US,
         memory_bytes: resources.memory_total_bytes.saturating_sub(resources.memory_available_bytes),
         disk_bytes: sum(sectors).map(|sectors| sectors.saturating_mul(SECTOR_BYTES)),
-        network_bytes: sum(interfaces.map(|it| statistics(&it, ["rx_bytes", "tx_bytes"]))),
+        network_bytes: sum(
+            interfaces.map(|interface| statistics(&interface, ["rx_bytes", "tx_bytes"]))
+        ),
     })
 }
 
@@ -127,7 +132,8 @@ fn process_ticks(stat: &str) -> Option<u64> {
 fn process(pid: u32) -> Option<Counters> {
     let dir = Path::new("/proc").join(pid.to_string());
     let io = text(dir.join("io"));
-    let is_tap = |fd: &PathBuf| std::fs::read_link(fd).is_ok_and(|it| it.ends_with("net/tun"));
+    let is_tap =
+        |fd: &PathBuf| std::fs::read_link(fd).is_ok_and(|target| target.ends_with("net/tun"));
     let name = |fd: PathBuf| {
         let info = text(dir.join("fdinfo").join(fd.file_name()?));
         info.lines().find_map(|line| Some(line.strip_prefix("iff:")?.trim().to_owned()))
@@ -150,12 +156,13 @@ fn container(cgroup: &Cgroup) -> Option<Counters> {
         ["rbytes=", "wbytes="].map(|key| after(&line, key).unwrap_or_default())
     };
     // A logical volume and the disk below it count the same bytes, so take the maximum.
-    let most = |all: [u64; 2], one: [u64; 2]| [all[0].max(one[0]), all[1].max(one[1])];
-    let interfaces = process_inside(dir, 3).map(|it| text(it.join("net/dev"))).unwrap_or_default();
+    let maximum = |max: [u64; 2], pair: [u64; 2]| [max[0].max(pair[0]), max[1].max(pair[1])];
+    let interfaces =
+        process_inside(dir, 3).map(|process| text(process.join("net/dev"))).unwrap_or_default();
     Some(Counters {
         cpu_us: after(&text(dir.join("cpu.stat")), "usage_usec")?,
         memory_bytes: cgroup.occupied_bytes().ok()?,
-        disk_bytes: devices.lines().map(device).fold([0; 2], most),
+        disk_bytes: devices.lines().map(device).fold([0; 2], maximum),
         network_bytes: traffic(&interfaces),
     })
 }
@@ -164,11 +171,13 @@ fn container(cgroup: &Cgroup) -> Option<Counters> {
 fn process_inside(group: &Path, depth: u32) -> Option<PathBuf> {
     let network = |process: &Path| std::fs::read_link(process.join("ns/net")).ok();
     let first =
-        text(group.join("cgroup.procs")).lines().next().map(|it| Path::new("/proc").join(it));
+        text(group.join("cgroup.procs")).lines().next().map(|pid| Path::new("/proc").join(pid));
     let own = network(Path::new("/proc/self"));
-    first.filter(|it| network(it).is_some_and(|it| Some(it) != own)).or_else(|| {
-        let mut below = entries(group).filter(|path| depth > 0 && path.is_dir());
-        below.find_map(|group| process_inside(&group, depth - 1))
+    let is_isolated =
+        |process: &PathBuf| network(process).is_some_and(|namespace| Some(namespace) != own);
+    first.filter(is_isolated).or_else(|| {
+        let mut children = entries(group).filter(|path| depth > 0 && path.is_dir());
+        children.find_map(|group| process_inside(&group, depth - 1))
     })
 }
 

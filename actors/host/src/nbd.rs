@@ -60,14 +60,14 @@ pub trait Export {
 pub fn serve(
     mut client: impl Read + Write,
     export: &dyn Export,
-    each: impl Fn(),
+    on_request: impl Fn(),
 ) -> io::Result<()> {
     if !negotiate(&mut client, export)? {
         return Ok(());
     }
     let mut data = Vec::new();
     while let Some(request) = Request::read(&mut client)? {
-        each();
+        on_request();
         let is_known = match request.kind {
             Kind::Disconnect => return Ok(()),
             Kind::Read | Kind::Write if request.length > DATA_BYTES_MAX => {
@@ -227,8 +227,8 @@ fn description(export: &dyn Export) -> Vec<u8> {
     } else {
         HAS_FLAGS | IS_READ_ONLY
     };
-    let of_the_export = 0_u16.to_be_bytes();
-    [&of_the_export[..], &export.length().to_be_bytes(), &flags.to_be_bytes()].concat()
+    let info_export = 0_u16.to_be_bytes();
+    [&info_export[..], &export.length().to_be_bytes(), &flags.to_be_bytes()].concat()
 }
 
 fn reply(client: &mut impl Write, option: u32, kind: u32, data: &[u8]) -> io::Result<()> {
@@ -315,35 +315,35 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_read_written_and_zeroed() {
+    fn ranges_are_read_written_and_zeroed() {
         let sent = [request(1, 2, 2), b"ab".to_vec(), request(6, 4, 2), request(0, 1, 6)].concat();
-        let (served, disk, got) = serve_to(&sent, true);
+        let (served, disk, received) = serve_to(&sent, true);
         served.expect("the client left");
         assert_eq!(disk, b"12ab\0\x0078");
         let answers = [answer(0, b""), answer(0, b""), answer(0, b"2ab\0\x007")].concat();
-        assert!(got.ends_with(&answers));
+        assert!(received.ends_with(&answers));
     }
 
     #[test]
-    fn an_image_is_not_written_to() {
+    fn read_only_export_rejects_writes() {
         let sent = [request(1, 0, 1), b"x".to_vec(), request(6, 0, 1)].concat();
-        let (served, disk, got) = serve_to(&sent, false);
+        let (served, disk, received) = serve_to(&sent, false);
         served.expect("the client left");
         assert_eq!(disk, b"12345678");
-        assert!(got.ends_with(&[answer(1, b""), answer(1, b"")].concat()));
+        assert!(received.ends_with(&[answer(1, b""), answer(1, b"")].concat()));
     }
 
     #[test]
-    fn what_is_beyond_the_end_is_refused() {
+    fn request_beyond_the_end_is_rejected() {
         for (offset, length) in [(7, 2), (u64::MAX, 1), (0, 9)] {
-            let (served, _, got) = serve_to(&request(0, offset, length), true);
+            let (served, _, received) = serve_to(&request(0, offset, length), true);
             served.expect("the client left");
-            assert!(got.ends_with(&answer(22, b"")), "{offset} {length}");
+            assert!(received.ends_with(&answer(22, b"")), "{offset} {length}");
         }
     }
 
     #[test]
-    fn whoever_breaks_the_protocol_is_left() {
+    fn protocol_violation_ends_the_connection() {
         for sent in [b"nonsense".to_vec(), request(0, 0, u32::MAX)] {
             serve_to(&sent, true).0.expect_err("broken");
         }

@@ -169,7 +169,7 @@ fn stat(pid: u32) -> Result<Option<(char, u64)>, ProcessError> {
     let Some(stat) = read_if_there(&path)? else { return Ok(None) };
     match state_and_start(&String::from_utf8_lossy(&stat)) {
         None => Err(ProcessError::Malformed { path }),
-        found => Ok(found),
+        parsed => Ok(parsed),
     }
 }
 
@@ -278,16 +278,16 @@ pub fn users_at_work() -> Result<BTreeSet<u32>, ProcessError> {
 ///
 /// # Errors
 /// [`ProcessError::Read`] or [`ProcessError::Malformed`] if /proc is unusable.
-pub fn find_by_arguments(wanted: &[&str]) -> Result<Vec<ProcessIdentity>, ProcessError> {
-    let mut found = Vec::new();
+pub fn find_by_arguments(arguments: &[&str]) -> Result<Vec<ProcessIdentity>, ProcessError> {
+    let mut processes = Vec::new();
     for pid in pids()? {
         let Some(args) = command_line(pid)? else { continue };
-        let matches = args.windows(wanted.len().max(1)).any(|some| some == wanted);
+        let matches = args.windows(arguments.len().max(1)).any(|window| window == arguments);
         if matches && let Some(identity) = ProcessIdentity::of(pid)? {
-            found.push(identity);
+            processes.push(identity);
         }
     }
-    Ok(found)
+    Ok(processes)
 }
 
 /// The word that follows `argument` in each process's command line, in pid order.
@@ -310,8 +310,9 @@ pub fn values_of_argument(argument: &str) -> Result<Vec<String>, ProcessError> {
 /// [`ProcessError::Read`] for other failures to read /proc.
 pub fn was_started_with(pid: u32, name: &str, value: &str) -> Result<Option<bool>, ProcessError> {
     let environment = read_if_there(Path::new(&format!("/proc/{pid}/environ")))?;
-    let wanted = format!("{name}={value}");
-    Ok(environment.map(|all| all.split(|byte| *byte == 0).any(|one| one == wanted.as_bytes())))
+    let expected = format!("{name}={value}");
+    Ok(environment
+        .map(|bytes| bytes.split(|byte| *byte == 0).any(|entry| entry == expected.as_bytes())))
 }
 
 /// Whether `path` is a file that this process may execute.
@@ -345,13 +346,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_user_of_this_process_is_at_work() {
-        let at_work = users_at_work().expect("read");
-        assert!(at_work.contains(&crate::accounts::own_uid()), "{at_work:?}");
+    fn own_user_is_among_the_active_users() {
+        let uids = users_at_work().expect("read");
+        assert!(uids.contains(&crate::accounts::own_uid()), "{uids:?}");
     }
 
     #[test]
-    fn the_limits_of_a_process_are_its_soft_ones() {
+    fn soft_limits_are_reported() {
         let text = "Limit                     Soft Limit    Hard Limit    Units\n\
                     Max open files            1024          524288        files\n\
                     Max locked memory         unlimited     unlimited     bytes\n";
@@ -371,28 +372,28 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_line_is_not_a_process() {
+    fn truncated_stat_line_is_rejected() {
         assert_eq!(state_and_start("12 (a) S 1 12"), None);
     }
 
     #[test]
-    fn we_live_and_a_namesake_of_another_time_does_not() {
+    fn same_pid_with_another_start_time_or_boot_is_not_alive() {
         let me = ProcessIdentity::of(std::process::id()).expect("proc").expect("alive");
         assert!(me.is_alive().expect("proc"));
-        for namesake in [
+        for other in [
             ProcessIdentity { start_ticks: me.start_ticks + 1, ..me.clone() },
             ProcessIdentity { boot_id: "another".into(), ..me.clone() },
         ] {
-            assert!(!namesake.is_alive().expect("proc"));
-            assert!(!namesake.terminate().expect("not signalled, or we would not be here"));
+            assert!(!other.is_alive().expect("proc"));
+            assert!(!other.terminate().expect("not signalled, or we would not be here"));
         }
     }
 
     #[test]
     fn our_own_command_line_is_found() {
         let args = command_line(std::process::id()).expect("proc").expect("ours");
-        let wanted: Vec<&str> = args.iter().map(String::as_str).collect();
-        let found = find_by_arguments(&wanted).expect("proc");
+        let arguments: Vec<&str> = args.iter().map(String::as_str).collect();
+        let found = find_by_arguments(&arguments).expect("proc");
         assert!(found.iter().any(|process| process.pid == std::process::id()));
     }
 }

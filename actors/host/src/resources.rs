@@ -71,15 +71,15 @@ impl NodeResources {
         // Not every kernel and container has these.
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
         // Reading /proc/cpuinfo queries every processor, and every job measures its node, so cache.
-        let mut known = TOPOLOGY.lock().unwrap_or_else(PoisonError::into_inner);
-        let fixed = known.take().filter(|known| known.cpus == measured.cpus);
-        let fixed = known.insert(fixed.unwrap_or_else(|| Self {
+        let mut cache = TOPOLOGY.lock().unwrap_or_else(PoisonError::into_inner);
+        let topology = cache.take().filter(|cached| cached.cpus == measured.cpus);
+        let topology = cache.insert(topology.unwrap_or_else(|| Self {
             boot_id: boot_id(&text("/proc/sys/kernel/random/boot_id")),
             cpu_sockets: cpu_sockets(&text("/proc/cpuinfo")),
             numa_nodes: numa_nodes(Path::new("/sys/devices/system/node")),
             ..measured
         }));
-        let Self { boot_id, cpu_sockets, numa_nodes, .. } = *fixed;
+        let Self { boot_id, cpu_sockets, numa_nodes, .. } = *topology;
         Ok(Self { boot_id, cpu_sockets, numa_nodes, ..measured })
     }
 
@@ -126,7 +126,7 @@ fn level_in(cpuinfo: &str) -> u8 {
         "avx512bw avx512cd avx512dq avx512f avx512vl",
     ];
     let flags = cpuinfo.lines().find_map(|line| line.strip_prefix("flags")).unwrap_or_default();
-    let has = |flag| flags.split_ascii_whitespace().any(|known| known == flag);
+    let has = |flag| flags.split_ascii_whitespace().any(|word| word == flag);
     LEVELS.iter().take_while(|level| level.split(' ').all(has)).map(|_| 1).sum()
 }
 
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_needs_all_its_flags_and_those_of_the_levels_below() {
+    fn cpu_level_requires_the_flags_of_all_lower_levels() {
         let v2 = "flags\t: lm aes cx16 lahf_lm pclmulqdq pni popcnt sse4_1 sse4_2 ssse3";
         let v3 = format!("{v2} abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt");
         assert_eq!([v2, &v3, &v3.replace(" avx ", " ")].map(level_in), [2, 3, 2]);
@@ -254,7 +254,7 @@ mod tests {
     const STAT: &str = "cpu  1 2 3\ncpu0 1 2\ncpu1 1 2\nintr 5\nbtime 1700000000\n";
 
     #[test]
-    fn proc_files_are_understood() {
+    fn meminfo_and_stat_are_parsed() {
         assert_eq!(
             NodeResources::parse(MEMINFO, STAT).expect("complete"),
             NodeResources {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_some_kernels_say_is_understood_or_nothing() {
+    fn optional_kernel_data_is_parsed_or_zero() {
         assert_eq!(boot_id("00000000-0000-4000-8000-0000000000ff\n"), 0x4000_8000_0000_0000_00ff);
         assert_eq!(boot_id(""), 0);
         let cpuinfo = "processor\t: 0\nphysical id\t: 0\n\nprocessor\t: 1\nphysical id\t: 1\n\n\
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_occupies_what_is_its_own() {
+    fn process_memory_excludes_mapped_files() {
         let status = "VmRSS:\t 900 kB\nRssAnon:\t 500 kB\nRssFile:\t 300 kB\nRssShmem:\t 100 kB\n\
                       HugetlbPages:\t 2048 kB\n";
         assert_eq!(occupied_bytes(status), Some(2648 * 1024));

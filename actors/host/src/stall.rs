@@ -73,8 +73,8 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[tokio::test(start_paused = true)]
-    async fn work_is_given_up_one_limit_after_its_last_progress() {
-        let begun = Instant::now();
+    async fn work_is_abandoned_one_timeout_after_its_last_progress() {
+        let start = Instant::now();
         let work = async {
             for _ in 0..100 {
                 sleep(LIMIT / 2).await;
@@ -83,11 +83,11 @@ mod tests {
             std::future::pending::<()>().await;
         };
         assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
-        assert!((LIMIT * 51..LIMIT * 52).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        assert!((LIMIT * 51..LIMIT * 52).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_thread_that_was_given_up_writes_nothing_more() {
+    async fn abandoned_thread_cannot_write() {
         let file = tempfile::tempfile().expect("made");
         let mut late = None;
         let work = async {
@@ -95,7 +95,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
-        late.expect("has begun")().expect_err("was given up");
+        late.expect("has begun")().expect_err("was abandoned");
         assert_eq!(file.metadata().expect("exists").len(), 0);
     }
 }

@@ -20,9 +20,9 @@ async fn text_of(command: Command) -> String {
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Polls until a condition holds.
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
+async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let waiting = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -31,13 +31,13 @@ async fn eventually(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn both_outputs_of_a_success_come_back() {
+async fn stdout_and_stderr_are_captured() {
     let output = RealRunner.run(shell("echo out; echo err >&2")).await.expect("succeeds");
     assert_eq!(output, Output { stdout: b"out\n".to_vec(), stderr: b"err\n".to_vec() });
 }
 
 #[tokio::test]
-async fn the_environment_is_the_stated_minimum() {
+async fn default_environment_is_minimal() {
     let text = text_of(Command::new("/usr/bin/env").env("EXTRA", "1")).await;
     let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
@@ -45,18 +45,18 @@ async fn the_environment_is_the_stated_minimum() {
 }
 
 #[tokio::test]
-async fn it_runs_where_it_is_told_and_otherwise_in_the_root() {
+async fn working_directory_is_configurable_and_defaults_to_root() {
     assert_eq!(text_of(Command::new("/bin/pwd")).await, "/\n");
     assert_eq!(text_of(Command::new("/bin/pwd").cwd("/usr")).await, "/usr\n");
 }
 
 #[tokio::test]
-async fn there_is_nothing_to_read() {
+async fn stdin_is_empty() {
     assert_eq!(text_of(shell("cat; echo end")).await, "end\n");
 }
 
 #[tokio::test]
-async fn a_failure_tells_everything() {
+async fn failure_includes_the_command_status_and_output() {
     let error = RealRunner.run(shell("echo so far; echo why >&2; exit 3")).await.expect_err("3");
     let CommandError::Failed { command_line, status, stdout_tail, stderr_tail } = error else {
         panic!("{error}")
@@ -67,7 +67,7 @@ async fn a_failure_tells_everything() {
 }
 
 #[tokio::test]
-async fn an_end_by_a_signal_is_told_as_such() {
+async fn death_by_signal_is_reported() {
     let error = RealRunner.run(shell("kill -TERM $$")).await.expect_err("killed");
     assert!(
         matches!(error, CommandError::Failed { status: ExitStatus::Signal(15), .. }),
@@ -76,7 +76,7 @@ async fn an_end_by_a_signal_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_told_apart_from_what_cannot_run() {
+async fn missing_program_is_distinguished_from_other_start_failures() {
     let error = RealRunner.run(Command::new("/nonexistent/tool")).await.expect_err("missing");
     assert_eq!(error.to_string(), "program /nonexistent/tool does not exist");
     let error = RealRunner.run(Command::new("/etc/passwd")).await.expect_err("no program");
@@ -88,7 +88,7 @@ async fn what_is_not_there_is_told_apart_from_what_cannot_run() {
 }
 
 #[tokio::test]
-async fn who_takes_too_long_is_killed_with_its_children() {
+async fn timeout_kills_the_program_and_its_children() {
     let marker = "gantry-timeout-test-4711";
     // The inner shell is a child that would survive if only the outer shell were killed.
     let script = format!("echo begun; /bin/sh -c 'sleep 600; : {marker}' & wait");
@@ -109,7 +109,7 @@ async fn who_takes_too_long_is_killed_with_its_children() {
 }
 
 #[tokio::test]
-async fn a_child_left_behind_does_not_hold_the_result() {
+async fn background_child_does_not_delay_the_result() {
     let command = shell("sleep 600 & echo done; echo $!").timeout(PATIENCE);
     let text = text_of(command).await;
     let (done, pid) = text.split_once('\n').expect("two lines");
@@ -156,13 +156,13 @@ async fn a_daemon_writes_to_its_log_and_has_its_own_group() {
 }
 
 #[tokio::test]
-async fn waiting_for_one_that_lives_ends_in_time() {
+async fn wait_gone_times_out_for_a_running_process() {
     let me = ProcessIdentity::of(std::process::id()).expect("proc").expect("alive");
     assert!(!me.wait_gone(Duration::from_millis(30)).await.expect("proc"));
 }
 
 #[tokio::test]
-async fn a_script_answers_in_its_order_and_names_what_it_did_not_expect() {
+async fn scripted_runner_answers_in_order_and_reports_unexpected_commands() {
     let runner = ScriptedRunner::new().prints("/sbin/lvs --units m", "lv1\n").run_line(
         "/sbin/lvremove lv1",
         Err(CommandError::NotFound { program: "/sbin/lvremove".into() }),
@@ -181,7 +181,7 @@ async fn a_script_answers_in_its_order_and_names_what_it_did_not_expect() {
 }
 
 #[tokio::test]
-async fn a_script_tells_daemons_from_programs_that_end() {
+async fn scripted_runner_distinguishes_daemons_from_ordinary_commands() {
     let process = ProcessIdentity { pid: 7, start_ticks: 1, boot_id: "b".into() };
     let runner = ScriptedRunner::new().daemon_line("/bin/d", Ok(process.clone()));
     runner.run(Command::new("/bin/d")).await.expect_err("it is a daemon there");

@@ -18,19 +18,19 @@ async fn kill(orphan: &ProcessIdentity) {
 }
 
 #[tokio::test]
-async fn the_end_of_an_orphan_is_known_once_and_leaves_nothing() {
+async fn orphan_reports_its_signal_once_and_is_reaped() {
     let mut orphans = Orphans::adopt().expect("this kernel lists children");
-    let known = orphan().await;
-    assert_eq!(known.ending_signal(), None, "it lives");
-    kill(&known).await;
-    assert_eq!(known.ending_signal(), Some(9));
-    assert_eq!(known.ending_signal(), None, "nothing is left of it");
+    let tracked = orphan().await;
+    assert_eq!(tracked.ending_signal(), None, "it lives");
+    kill(&tracked).await;
+    assert_eq!(tracked.ending_signal(), Some(9));
+    assert_eq!(tracked.ending_signal(), None, "nothing is left of it");
 
     let forgotten = orphan().await;
     kill(&forgotten).await;
     let entry = format!("/proc/{}", forgotten.pid);
     orphans.reap().expect("readable");
-    assert!(std::path::Path::new(&entry).exists(), "somebody may still wait for it");
+    assert!(std::path::Path::new(&entry).exists(), "its owner may still wait for it");
     orphans.reap().expect("readable");
     assert!(!std::path::Path::new(&entry).exists());
 }

@@ -54,27 +54,28 @@ impl<'a> BulkWriter<'a> {
     }
 
     /// Makes a range read as zeros, without writing them if the storage supports that.
-    pub fn zero(&self, part: Range<u64>) -> io::Result<()> {
+    pub fn zero(&self, range: Range<u64>) -> io::Result<()> {
         if self.is_new {
-            return self.piece(0, || self.file.set_len(part.end.max(self.file.metadata()?.len())));
+            return self.piece(0, || self.file.set_len(range.end.max(self.file.metadata()?.len())));
         }
-        pieces(part)
-            .try_for_each(|it| self.piece(it.end - it.start, || sparse::zero(self.file, it)))
+        pieces(range).try_for_each(|chunk| {
+            self.piece(chunk.end - chunk.start, || sparse::zero(self.file, chunk))
+        })
     }
 
     /// Overwrites a range with the data from `source`, but only the blocks that differ, so that
     /// thin storage does not allocate space for zeros. Returns whether any block differed.
-    pub fn update(&self, part: Range<u64>, mut source: impl Read) -> io::Result<bool> {
-        let mut wanted = vec![0; COMPARED_BYTES];
-        let mut present = vec![0; COMPARED_BYTES];
+    pub fn update(&self, range: Range<u64>, mut source: impl Read) -> io::Result<bool> {
+        let mut new_data = vec![0; COMPARED_BYTES];
+        let mut old_data = vec![0; COMPARED_BYTES];
         let mut has_differed = false;
-        for start in part.clone().step_by(COMPARED_BYTES) {
-            let length = (part.end - start).min(COMPARED_BYTES as u64) as usize;
-            source.read_exact(&mut wanted[..length])?;
-            self.piece(0, || self.file.read_exact_at(&mut present[..length], start))?;
-            if wanted[..length] != present[..length] {
+        for start in range.clone().step_by(COMPARED_BYTES) {
+            let length = (range.end - start).min(COMPARED_BYTES as u64) as usize;
+            source.read_exact(&mut new_data[..length])?;
+            self.piece(0, || self.file.read_exact_at(&mut old_data[..length], start))?;
+            if new_data[..length] != old_data[..length] {
                 has_differed = true;
-                self.write(start, &wanted[..length])?;
+                self.write(start, &new_data[..length])?;
             }
         }
         Ok(has_differed)
@@ -94,15 +95,15 @@ impl<'a> BulkWriter<'a> {
     }
 
     /// Copies a range of `source` to the same offset.
-    pub fn copy_part(&self, mut source: &File, part: Range<u64>) -> io::Result<()> {
-        source.seek(SeekFrom::Start(part.start))?;
-        self.fill(part, source)
+    pub fn copy_part(&self, mut source: &File, range: Range<u64>) -> io::Result<()> {
+        source.seek(SeekFrom::Start(range.start))?;
+        self.fill(range, source)
     }
 
-    pub(crate) fn fill(&self, part: Range<u64>, mut source: impl Read) -> io::Result<()> {
+    pub(crate) fn fill(&self, range: Range<u64>, mut source: impl Read) -> io::Result<()> {
         let mut file = self.file;
-        file.seek(SeekFrom::Start(part.start))?;
-        pieces(part).map(|piece| piece.end - piece.start).try_for_each(|length| {
+        file.seek(SeekFrom::Start(range.start))?;
+        pieces(range).map(|chunk| chunk.end - chunk.start).try_for_each(|length| {
             self.piece(length, || match io::copy(&mut source.by_ref().take(length), &mut file)? {
                 copied if copied == length => Ok(()),
                 _ => Err(io::Error::other("the source has become shorter")),
@@ -127,9 +128,9 @@ impl<'a> BulkWriter<'a> {
     }
 }
 
-fn pieces(part: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    let end = part.end;
-    part.step_by(PIECE_BYTES as usize).map(move |start| start..end.min(start + PIECE_BYTES))
+fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = range.end;
+    range.step_by(PIECE_BYTES as usize).map(move |start| start..end.min(start + PIECE_BYTES))
 }
 
 #[cfg(test)]
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_cover_a_part_exactly() {
+    fn chunks_cover_a_range_exactly() {
         let middle = 7 + PIECE_BYTES;
         let end = 9 + PIECE_BYTES;
         assert_eq!(pieces(7..end).collect::<Vec<_>>(), [7..middle, middle..end]);

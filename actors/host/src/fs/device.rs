@@ -35,7 +35,9 @@ impl RbdImage {
         let mut parts = uri.strip_prefix("rbd:")?.split(':');
         let path: Vec<&str> = parts.next()?.split('/').collect();
         let (pool, namespace, name) = match path[..] {
-            _ if path.iter().any(|it| it.is_empty() || it.contains(['@', '\\'])) => return None,
+            _ if path.iter().any(|segment| segment.is_empty() || segment.contains(['@', '\\'])) => {
+                return None;
+            }
             [pool, name] => (pool.into(), String::new(), name.into()),
             [pool, namespace, name] => (pool.into(), namespace.into(), name.into()),
             _ => return None,

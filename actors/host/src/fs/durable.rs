@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replaced_file_has_the_new_content_and_nothing_is_left_beside_it() {
+    fn write_replaces_the_content_and_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("a");
         write(&path, b"one").expect("writes");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_reads_as_none_and_can_be_removed() {
+    fn missing_file_reads_as_none_and_can_be_removed() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("a");
         assert_eq!(read(&path).expect("reads"), None);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_made_with_their_parents_and_again() {
+    fn create_dir_creates_parents_and_is_idempotent() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("a/b/c");
         create_dir(&path).expect("made");
@@ -211,13 +211,13 @@ mod tests {
     #[test]
     fn both_ways_of_preallocating_give_zeros_of_full_length() {
         let dir = tempfile::tempdir().expect("tempdir");
-        for (name, make) in [
+        for (name, allocate) in [
             ("a", preallocate as fn(&mut File, u64) -> io::Result<()>),
             ("b", |file, bytes| crate::BulkWriter::new(file).fill(0..bytes, io::repeat(0))),
         ] {
             let path = dir.path().join(name);
             let mut file = File::create(&path).expect("creates");
-            make(&mut file, 70_000).expect("has room");
+            allocate(&mut file, 70_000).expect("has room");
             assert_eq!(std::fs::read(&path).expect("reads"), vec![0; 70_000], "{name}");
         }
     }
@@ -226,8 +226,8 @@ mod tests {
     fn a_length_beyond_all_file_systems_is_too_large() {
         let dir = tempfile::tempdir().expect("tempdir");
         let mut file = File::create(dir.path().join("a")).expect("creates");
-        for make in [preallocate, extend] {
-            let error = make(&mut file, u64::MAX).expect_err("too large");
+        for allocate in [preallocate, extend] {
+            let error = allocate(&mut file, u64::MAX).expect_err("too large");
             assert_eq!(error.kind(), ErrorKind::FileTooLarge);
         }
     }
@@ -240,14 +240,14 @@ mod tests {
         let mut file = OpenOptions::new().write(true).open(&path).expect("opens");
         for bytes in [70_000, 70_000, 3] {
             extend(&mut file, bytes).expect("has room");
-            let found = std::fs::read(&path).expect("reads");
-            assert!(found.starts_with(b"content") && found[7..].iter().all(|byte| *byte == 0));
-            assert_eq!(found.len(), 70_000);
+            let content = std::fs::read(&path).expect("reads");
+            assert!(content.starts_with(b"content") && content[7..].iter().all(|byte| *byte == 0));
+            assert_eq!(content.len(), 70_000);
         }
     }
 
     #[test]
-    fn a_lock_is_held_by_one() {
+    fn lock_is_exclusive() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("lock");
         let held = FileLock::acquire(&path).expect("free");

@@ -71,17 +71,17 @@ impl ImagePaths {
     /// it is not allowed, and [`ImagePathError::UnreadableList`] if the list cannot be read.
     pub fn check(&self, image: &Path) -> Result<(), ImagePathError> {
         let Some(list) = &self.0 else { return Ok(()) };
-        let place = image.canonicalize().map_err(ImagePathError::Unresolved)?;
-        let read = list.read().map_err(|source| ImagePathError::UnreadableList {
+        let resolved = image.canonicalize().map_err(ImagePathError::Unresolved)?;
+        let entries = list.read().map_err(|source| ImagePathError::UnreadableList {
             list: list.file().to_owned(),
             source,
         })?;
-        let directories = read.unwrap_or_else(|| USUAL.map(PathBuf::from).to_vec());
+        let directories = entries.unwrap_or_else(|| USUAL.map(PathBuf::from).to_vec());
         // The directories may be links, too. A single file may also be listed.
         let is_below = |directory: &PathBuf| {
             let directory = directory.canonicalize().unwrap_or_else(|_| directory.clone());
-            let is_itself = place == directory && directory.is_dir();
-            place.starts_with(&directory) && !is_itself
+            let is_itself = resolved == directory && directory.is_dir();
+            resolved.starts_with(&directory) && !is_itself
         };
         if directories.iter().any(is_below) {
             return Ok(());
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_files_below_the_listed_directories_are_allowed_wherever_links_lead() {
+    fn only_files_that_resolve_to_listed_paths_are_allowed() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = |name: &str| dir.path().join(name);
         for name in ["images", "other"] {
@@ -109,7 +109,7 @@ mod tests {
         std::fs::write(path("other/b.raw"), "x").expect("written");
         let listed = [path("also"), path("other/b.raw")].map(|path| path.display().to_string());
         std::fs::write(path("list"), listed.join("\n")).expect("written");
-        let rule = ImagePaths::listed_in(path("list"));
+        let allowlist = ImagePaths::listed_in(path("list"));
         for (name, is_allowed) in [
             ("images/a.raw", true),
             ("also/a.raw", true),
@@ -117,18 +117,19 @@ mod tests {
             ("images", false),
             ("other/b.raw", true),
         ] {
-            assert_eq!(rule.check(&path(name)).is_ok(), is_allowed, "{name}");
+            assert_eq!(allowlist.check(&path(name)).is_ok(), is_allowed, "{name}");
         }
-        let refused = rule.check(&path("other/a.raw")).expect_err("elsewhere").to_string();
-        assert!(refused.contains("also") && refused.contains("list"), "{refused}");
-        rule.check(&path("images/none")).expect_err("nothing there");
+        let message = allowlist.check(&path("other/a.raw")).expect_err("elsewhere").to_string();
+        assert!(message.contains("also") && message.contains("list"), "{message}");
+        allowlist.check(&path("images/none")).expect_err("nothing there");
     }
 
     #[test]
-    fn without_a_list_the_usual_directories_are_allowed() {
+    fn default_directories_apply_without_a_list() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let rule = ImagePaths::listed_in(dir.path().join("none"));
-        let refused = rule.check(Path::new("/etc/hostname")).expect_err("not an image").to_string();
-        assert!(refused.contains("/srv"), "{refused}");
+        let allowlist = ImagePaths::listed_in(dir.path().join("none"));
+        let message =
+            allowlist.check(Path::new("/etc/hostname")).expect_err("not an image").to_string();
+        assert!(message.contains("/srv"), "{message}");
     }
 }

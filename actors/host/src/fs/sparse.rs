@@ -12,12 +12,12 @@ use nix::sys::statfs::{FUSE_SUPER_MAGIC, fstatfs};
 use nix::unistd::{Whence, lseek};
 
 /// Makes a byte range of a file read as zeros. Its space stays allocated.
-pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
-    let length = part.end.saturating_sub(part.start);
+pub fn zero(file: &File, range: Range<u64>) -> io::Result<()> {
+    let length = range.end.saturating_sub(range.start);
     if length == 0 {
         return Ok(());
     }
-    let [start, size] = [part.start, length].map(i64::try_from);
+    let [start, size] = [range.start, length].map(i64::try_from);
     let too_large = |_| io::Error::from(io::ErrorKind::FileTooLarge);
     let start = start.map_err(too_large)?;
     let size = size.map_err(too_large)?;
@@ -31,7 +31,7 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
         // Some file systems cannot zero a range, and block devices only zero whole sectors.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => {
             let mut file = file;
-            file.seek(SeekFrom::Start(part.start))?;
+            file.seek(SeekFrom::Start(range.start))?;
             io::copy(&mut io::repeat(0).take(length), &mut file).map(|_| ())
         }
         Err(errno) => Err(errno.into()),
@@ -42,8 +42,8 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
 pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     let seek = |from: u64, whence| {
         let from = i64::try_from(from).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        let found = lseek(file, from, whence).map_err(io::Error::from)?;
-        u64::try_from(found).map_err(io::Error::other)
+        let offset = lseek(file, from, whence).map_err(io::Error::from)?;
+        u64::try_from(offset).map_err(io::Error::other)
     };
     match seek(from, Whence::SeekData) {
         Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
@@ -76,9 +76,9 @@ pub fn open_direct(path: &std::path::Path, options: &OpenOptions) -> io::Result<
 ///
 /// # Errors
 /// The OS error, such as `StorageFull` if there is not enough free space.
-pub fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
+pub fn reserve(file: &File, range: Range<u64>) -> io::Result<()> {
     let keep = rustix::fs::FallocateFlags::KEEP_SIZE;
-    match rustix::fs::fallocate(file, keep, part.start, part.end - part.start) {
+    match rustix::fs::fallocate(file, keep, range.start, range.end - range.start) {
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -120,21 +120,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_becomes_zeros_and_the_rest_stays() {
+    fn zero_changes_only_its_range() {
         // One of these file systems may lack `FALLOC_FL_ZERO_RANGE`, which tests the fallback.
-        for place in [std::env::temp_dir(), "/dev/shm".into()] {
-            let file = tempfile::tempfile_in(place).expect("made");
+        for directory in [std::env::temp_dir(), "/dev/shm".into()] {
+            let file = tempfile::tempfile_in(directory).expect("made");
             file.write_all_at(&[7; 20_000], 0).expect("written");
             zero(&file, 5_000..12_000).expect("done");
             let mut bytes = vec![1; 20_000];
             file.read_exact_at(&mut bytes, 0).expect("as long as before");
-            let is = |part: Range<usize>, value| bytes[part].iter().all(|byte| *byte == value);
-            assert!(is(0..5_000, 7) && is(5_000..12_000, 0) && is(12_000..20_000, 7));
+            let is_filled =
+                |range: Range<usize>, value| bytes[range].iter().all(|byte| *byte == value);
+            assert!(
+                is_filled(0..5_000, 7)
+                    && is_filled(5_000..12_000, 0)
+                    && is_filled(12_000..20_000, 7)
+            );
         }
     }
 
     #[test]
-    fn holes_are_passed_over() {
+    fn next_data_skips_holes() {
         let file = tempfile::tempfile().expect("made");
         file.set_len(4 << 20).expect("has room");
         assert_eq!(next_data(&file, 0).expect("asked"), None);

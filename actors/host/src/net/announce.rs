@@ -43,13 +43,13 @@ pub(crate) fn announce(interface: &str, ip: IpAddr) -> io::Result<()> {
 
 /// The index and hardware address of an interface.
 fn link_of(interface: &str) -> io::Result<LinkAddr> {
-    let none = || io::Error::new(io::ErrorKind::NotFound, format!("no interface {interface}"));
+    let not_found = || io::Error::new(io::ErrorKind::NotFound, format!("no interface {interface}"));
     getifaddrs()?
-        .filter(|found| found.interface_name == interface)
-        .filter_map(|found| found.address)
+        .filter(|entry| entry.interface_name == interface)
+        .filter_map(|entry| entry.address)
         .find(|address| address.family() == Some(AddressFamily::Packet))
         .and_then(|address| address.as_link_addr().copied())
-        .ok_or_else(none)
+        .ok_or_else(not_found)
 }
 
 fn frame(to: Mac, from: Mac, kind: u16) -> Vec<u8> {
@@ -110,7 +110,7 @@ mod tests {
     const MAC: Mac = [0x02, 0, 0, 0, 0, 0x2a];
 
     #[test]
-    fn arp_asks_for_the_own_address() {
+    fn gratuitous_arp_targets_the_senders_address() {
         let frame = gratuitous_arp(MAC, Ipv4Addr::new(192, 0, 2, 9));
         assert_eq!(frame.len(), 14 + 28);
         assert_eq!((&frame[..6], &frame[6..12]), (&BROADCAST[..], &MAC[..]));
@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn an_advertisement_has_a_checksum_that_adds_up() {
+    fn advertisement_has_a_valid_checksum() {
         let ip: Ipv6Addr = "2001:db8::9".parse().expect("an address");
         let frame = neighbour_advertisement(MAC, ip);
         assert_eq!(frame.len(), 14 + 40 + 32);
         let (header, body) = frame[14..].split_at(40);
         let pseudo = [&header[8..40], &[0, 0, 0, 32, 0, 0, 0, 58][..], body].concat();
-        assert_eq!(checksum(&pseudo), 0, "whoever adds all of it gets nothing");
+        assert_eq!(checksum(&pseudo), 0, "a valid packet sums to zero");
         assert_eq!(&body[8..24], &ip.octets());
         assert_eq!(&body[26..], &MAC);
     }

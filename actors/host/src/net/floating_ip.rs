@@ -86,27 +86,28 @@ impl MovingAddress {
     pub async fn hold(
         &self,
         runner: &dyn CommandRunner,
-        term: Duration,
+        lifetime: Duration,
     ) -> Result<String, AddressError> {
-        let found = self.find(runner).await?;
-        let interface = self.chosen(runner, &found).await?;
-        let is_it = |found: &&Found| found.interface == interface && found.prefix == self.prefix;
-        for elsewhere in found.iter().filter(|found| !is_it(found)) {
-            self.delete(runner, elsewhere).await?;
+        let assignments = self.find(runner).await?;
+        let interface = self.chosen(runner, &assignments).await?;
+        for assignment in &assignments {
+            if assignment.interface != interface || assignment.prefix != self.prefix {
+                self.delete(runner, assignment).await?;
+            }
         }
         let address = format!("{}/{}", self.ip, self.prefix);
-        let term = term.as_secs().to_string();
+        let lifetime = lifetime.as_secs().to_string();
         let label = format!("{interface}:0");
-        let mut words = vec!["address", "replace", &address, "dev", &interface];
+        let mut args = vec!["address", "replace", &address, "dev", &interface];
         match self.ip {
-            IpAddr::V4(_) if label.len() <= LABEL_BYTES_MAX => words.extend(["label", &label]),
+            IpAddr::V4(_) if label.len() <= LABEL_BYTES_MAX => args.extend(["label", &label]),
             IpAddr::V4(_) => {}
             // The previous owner may briefly keep the address, and duplicate address detection
             // would then disable ours.
-            IpAddr::V6(_) => words.push("nodad"),
+            IpAddr::V6(_) => args.push("nodad"),
         }
-        words.extend(["valid_lft", &term, "preferred_lft", "0"]);
-        self.run(runner, "put up", &words).await?;
+        args.extend(["valid_lft", &lifetime, "preferred_lft", "0"]);
+        self.run(runner, "put up", &args).await?;
         Ok(interface)
     }
 
@@ -115,21 +116,21 @@ impl MovingAddress {
     /// # Errors
     /// [`AddressError::NoInterface`] if no interface fits, or an error from running `ip`.
     pub async fn interface(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
-        let found = match self.interface {
+        let assignments = match self.interface {
             Some(_) => Vec::new(),
             None => self.look(runner).await?,
         };
-        self.chosen(runner, &found).await
+        self.chosen(runner, &assignments).await
     }
 
     async fn chosen(
         &self,
         runner: &dyn CommandRunner,
-        found: &[Found],
+        assignments: &[Found],
     ) -> Result<String, AddressError> {
-        match (&self.interface, found.first()) {
+        match (&self.interface, assignments.first()) {
             (Some(interface), _) => Ok(interface.clone()),
-            (None, Some(found)) => Ok(found.interface.clone()),
+            (None, Some(assignment)) => Ok(assignment.interface.clone()),
             (None, None) => self.reached_through(runner).await,
         }
     }
@@ -148,9 +149,9 @@ impl MovingAddress {
     /// [`AddressError::NoProgram`] or [`AddressError::Ip`] if `ip` is missing or fails.
     pub async fn release(&self, runner: &dyn CommandRunner) -> Result<(), AddressError> {
         match self.find(runner).await {
-            Ok(found) => {
-                for found in found {
-                    self.delete(runner, &found).await?;
+            Ok(assignments) => {
+                for assignment in assignments {
+                    self.delete(runner, &assignment).await?;
                 }
                 Ok(())
             }
@@ -162,41 +163,47 @@ impl MovingAddress {
 
     async fn look(&self, runner: &dyn CommandRunner) -> Result<Vec<Found>, AddressError> {
         let single = format!("{}/{}", self.ip, if self.ip.is_ipv6() { 128 } else { 32 });
-        let said = self.run(runner, "look for", &["-o", "address", "show", "to", &single]).await?;
-        Ok(said.lines().filter_map(|line| found_in(line, self.ip)).collect())
+        let stdout =
+            self.run(runner, "look for", &["-o", "address", "show", "to", &single]).await?;
+        Ok(stdout.lines().filter_map(|line| found_in(line, self.ip)).collect())
     }
 
     /// Lists the assignments of the address, and fails if one of them is permanent.
     async fn find(&self, runner: &dyn CommandRunner) -> Result<Vec<Found>, AddressError> {
-        let found = self.look(runner).await?;
-        match found.iter().find(|found| !found.moves) {
+        let assignments = self.look(runner).await?;
+        match assignments.iter().find(|assignment| !assignment.moves) {
             Some(own) => Err(AddressError::Own { ip: self.ip, interface: own.interface.clone() }),
-            None => Ok(found),
+            None => Ok(assignments),
         }
     }
 
     async fn reached_through(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let ip = self.ip.to_string();
-        let none = || AddressError::NoInterface(self.ip);
-        let said = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await {
-            Ok(said) => said,
+        let no_interface = || AddressError::NoInterface(self.ip);
+        let stdout = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await
+        {
+            Ok(stdout) => stdout,
             // `ip route get` fails if there is no route.
             Err(AddressError::Ip { source: CommandError::Failed { .. }, .. }) => {
-                return Err(none());
+                return Err(no_interface());
             }
             Err(error) => return Err(error),
         };
-        direct_interface(&said).ok_or_else(none)
+        direct_interface(&stdout).ok_or_else(no_interface)
     }
 
-    async fn delete(&self, runner: &dyn CommandRunner, found: &Found) -> Result<(), AddressError> {
-        let address = format!("{}/{}", self.ip, found.prefix);
-        let words = ["address", "del", &address, "dev", &found.interface];
-        match self.run(runner, "take down", &words).await {
+    async fn delete(
+        &self,
+        runner: &dyn CommandRunner,
+        assignment: &Found,
+    ) -> Result<(), AddressError> {
+        let address = format!("{}/{}", self.ip, assignment.prefix);
+        let args = ["address", "del", &address, "dev", &assignment.interface];
+        match self.run(runner, "take down", &args).await {
             Ok(_) => Ok(()),
             // The address may have expired since it was listed.
             Err(error) => {
-                if self.find(runner).await?.contains(found) {
+                if self.find(runner).await?.contains(assignment) {
                     Err(error)
                 } else {
                     Ok(())
@@ -209,37 +216,41 @@ impl MovingAddress {
         &self,
         runner: &dyn CommandRunner,
         attempted: &'static str,
-        words: &[&str],
+        args: &[&str],
     ) -> Result<String, AddressError> {
-        let command = Command::new(program(runner)?).args(words).timeout(IP_TIME_MAX);
-        let ran = runner.run(command).await;
-        let output = ran.map_err(|source| AddressError::Ip { attempted, ip: self.ip, source })?;
+        let command = Command::new(program(runner)?).args(args).timeout(IP_TIME_MAX);
+        let result = runner.run(command).await;
+        let output =
+            result.map_err(|source| AddressError::Ip { attempted, ip: self.ip, source })?;
         Ok(output.text())
     }
 }
 
 fn program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
-    let mut places = IP_PROGRAMS.iter().map(Path::new);
-    places.find(|path| runner.has_program(path)).map(Path::to_owned).ok_or(AddressError::NoProgram)
+    let mut candidates = IP_PROGRAMS.iter().map(Path::new);
+    candidates
+        .find(|path| runner.has_program(path))
+        .map(Path::to_owned)
+        .ok_or(AddressError::NoProgram)
 }
 
 /// Parses a line of `ip -o address show`: `2: eth0    inet 192.0.2.9/32 scope global deprecated …`.
 fn found_in(line: &str, ip: IpAddr) -> Option<Found> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let at = words.iter().position(|word| matches!(*word, "inet" | "inet6"))?;
-    let (address, prefix) = words.get(at + 1)?.split_once('/')?;
-    let found = Found {
+    let family_index = words.iter().position(|word| matches!(*word, "inet" | "inet6"))?;
+    let (address, prefix) = words.get(family_index + 1)?.split_once('/')?;
+    let assignment = Found {
         interface: (*words.get(1)?).to_owned(),
         prefix: prefix.parse().ok()?,
         moves: words.contains(&"deprecated"),
     };
-    (address.parse() == Ok(ip)).then_some(found)
+    (address.parse() == Ok(ip)).then_some(assignment)
 }
 
 /// The interface in the output of `ip -o route get`, unless the route is local or uses a gateway.
-fn direct_interface(said: &str) -> Option<String> {
-    let mut words = said.split_whitespace();
-    let is_direct = !said.split_whitespace().any(|word| matches!(word, "via" | "local"));
+fn direct_interface(route: &str) -> Option<String> {
+    let mut words = route.split_whitespace();
+    let is_direct = !route.split_whitespace().any(|word| matches!(word, "via" | "local"));
     words.find(|word| *word == "dev")?;
     words.next().filter(|_| is_direct).map(str::to_owned)
 }
@@ -261,8 +272,8 @@ mod tests {
 
     /// A runner that answers these `ip` arguments with these outputs.
     fn script(lines: &[(&str, &str)]) -> ScriptedRunner {
-        let line = |runner: ScriptedRunner, (words, says): &(&str, &str)| {
-            runner.prints(format!("{} {words}", IP_PROGRAMS[0]), says)
+        let line = |runner: ScriptedRunner, (args, stdout): &(&str, &str)| {
+            runner.prints(format!("{} {args}", IP_PROGRAMS[0]), stdout)
         };
         lines.iter().fold(ScriptedRunner::new(), line)
     }
@@ -275,23 +286,24 @@ mod tests {
 
     // covers: C265
     #[tokio::test]
-    async fn it_is_put_on_the_interface_through_which_it_is_reached() {
-        let way = ("-o route get 192.0.2.9", "192.0.2.9 dev eth0 src 192.0.2.1 uid 0 \\    cache ");
-        let runner = script(&[(SHOW, ""), way, (PUT, "")]);
+    async fn address_is_added_to_the_interface_that_routes_to_it() {
+        let route =
+            ("-o route get 192.0.2.9", "192.0.2.9 dev eth0 src 192.0.2.1 uid 0 \\    cache ");
+        let runner = script(&[(SHOW, ""), route, (PUT, "")]);
         assert_eq!(address(None).hold(&runner, TERM).await.expect("put up"), "eth0");
     }
 
     // covers: C265
     #[tokio::test]
-    async fn what_is_there_is_prolonged_and_nothing_else() {
-        let there = shown("eth0", 24, "deprecated dynamic");
-        let runner = script(&[(SHOW, &there), (PUT, "")]);
+    async fn existing_address_is_only_renewed() {
+        let existing = shown("eth0", 24, "deprecated dynamic");
+        let runner = script(&[(SHOW, &existing), (PUT, "")]);
         address(Some("eth0")).hold(&runner, TERM).await.expect("prolonged");
     }
 
     // covers: P63
     #[tokio::test]
-    async fn it_leaves_another_interface_and_another_prefix() {
+    async fn address_is_removed_from_other_interfaces_and_prefixes() {
         let elsewhere = shown("br0", 24, "deprecated") + &shown("eth0", 32, "deprecated");
         let lines = [
             (SHOW, elsewhere.as_str()),
@@ -307,22 +319,22 @@ mod tests {
     async fn the_machines_own_address_is_never_touched() {
         let own = shown("eth0", 24, "");
         let runner = script(&[(SHOW, &own), (SHOW, &own)]);
-        let refused = address(None).hold(&runner, TERM).await.expect_err("its own");
-        assert!(matches!(refused, AddressError::Own { .. }), "{refused}");
+        let error = address(None).hold(&runner, TERM).await.expect_err("its own");
+        assert!(matches!(error, AddressError::Own { .. }), "{error}");
         address(None).release(&runner).await.expect("nothing to take down");
     }
 
     #[tokio::test]
-    async fn nothing_is_taken_down_where_it_is_not() {
+    async fn releasing_an_absent_address_does_nothing() {
         let runner = script(&[(SHOW, "")]);
         address(None).release(&runner).await.expect("it is not there");
     }
 
     #[test]
     fn an_address_behind_a_gateway_is_on_no_interface() {
-        let said = "192.0.2.9 via 10.0.0.1 dev eth0 src 10.0.0.2 uid 0 \\    cache ";
-        assert_eq!(direct_interface(said), None);
-        let said = "fd00::9 from :: dev eth1 proto kernel src fd00::1 metric 256 pref medium";
-        assert_eq!(direct_interface(said).as_deref(), Some("eth1"));
+        let route = "192.0.2.9 via 10.0.0.1 dev eth0 src 10.0.0.2 uid 0 \\    cache ";
+        assert_eq!(direct_interface(route), None);
+        let route = "fd00::9 from :: dev eth1 proto kernel src fd00::1 metric 256 pref medium";
+        assert_eq!(direct_interface(route).as_deref(), Some("eth1"));
     }
 }

@@ -133,10 +133,10 @@ impl Netlink {
 
     /// Looks up an interface by name; `None` if it does not exist.
     pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
-        let found = self.handle.link().get().match_name(name.to_owned()).execute();
-        match ask(found.map_ok(Link::from).try_collect::<Vec<_>>()).await {
+        let replies = self.handle.link().get().match_name(name.to_owned()).execute();
+        match ask(replies.map_ok(Link::from).try_collect::<Vec<_>>()).await {
             Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
-            found => Ok(found?.pop()),
+            links => Ok(links?.pop()),
         }
     }
 
@@ -176,7 +176,7 @@ impl Netlink {
             .link()
             .get()
             .set_filter_mask(AddressFamily::Bridge, vec![LinkExtentMask::Brvlan]);
-        let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let mut vlans: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for port in ask(request.execute().try_collect::<Vec<_>>()).await? {
             for attribute in port.attributes {
                 let LinkAttribute::AfSpecBridge(entries) = attribute else { continue };
@@ -184,10 +184,10 @@ impl Netlink {
                     AfSpecBridge::VlanInfo(vlan) => Some(vlan.vid),
                     _ => None,
                 });
-                all.entry(port.header.index).or_default().extend(ids);
+                vlans.entry(port.header.index).or_default().extend(ids);
             }
         }
-        Ok(all)
+        Ok(vlans)
     }
 
     /// Lets a port of a bridge pass frames with this tag.
@@ -277,14 +277,14 @@ pub fn routing_table(name: &str) -> Option<u32> {
     let in_file = |path| {
         let text = std::fs::read_to_string(path).ok()?;
         text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [number, known, ..] if known == name => number.parse().ok(),
+            [number, table, ..] if table == name => number.parse().ok(),
             _ => None,
         })
     };
     let mut files = TABLE_DIRECTORIES.into_iter().flat_map(|directory| {
-        let more =
+        let drop_ins =
             std::fs::read_dir(format!("{directory}/rt_tables.d")).into_iter().flatten().flatten();
-        more.map(|entry| entry.path()).chain([format!("{directory}/rt_tables").into()])
+        drop_ins.map(|entry| entry.path()).chain([format!("{directory}/rt_tables").into()])
     });
     // 0 means none, and 255 has the node's own addresses.
     name.parse()

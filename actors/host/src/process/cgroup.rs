@@ -31,11 +31,13 @@ impl Cgroup {
     /// Creates the cgroup and its ancestors, and enables these controllers for all of them.
     pub fn create(&self, controllers: &[String]) -> io::Result<()> {
         std::fs::create_dir_all(&self.0)?;
-        let wanted: String = controllers.iter().map(|name| format!("+{name} ")).collect();
-        let above: Vec<&Path> =
-            self.0.ancestors().skip(1).take_while(|it| it.starts_with(ROOT)).collect();
-        let enable = |it: &&Path| std::fs::write(it.join("cgroup.subtree_control"), &wanted);
-        above.iter().rev().try_for_each(enable)
+        let enable: String = controllers.iter().map(|name| format!("+{name} ")).collect();
+        let ancestors: Vec<&Path> =
+            self.0.ancestors().skip(1).take_while(|path| path.starts_with(ROOT)).collect();
+        for ancestor in ancestors.iter().rev() {
+            std::fs::write(ancestor.join("cgroup.subtree_control"), &enable)?;
+        }
+        Ok(())
     }
 
     /// Writes `value` to an interface file of the cgroup.
@@ -51,8 +53,8 @@ impl Cgroup {
     pub fn occupied_bytes(&self) -> io::Result<u64> {
         let stat = self.read("memory.stat")?;
         let values = stat.lines().filter_map(|line| line.split_once(' '));
-        let kept = values.filter(|(name, _)| matches!(*name, "anon" | "shmem" | "kernel"));
-        Ok(kept.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum())
+        let counted = values.filter(|(name, _)| matches!(*name, "anon" | "shmem" | "kernel"));
+        Ok(counted.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum())
     }
 
     /// Whether the cgroup or one of its descendants contains a process.
@@ -90,8 +92,8 @@ impl Cgroup {
             }
         }
         let entries = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
-        let mut below = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
-        below.try_for_each(|path| Self(path).kill_each())
+        let mut children = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
+        children.try_for_each(|path| Self(path).kill_each())
     }
 
     /// Reads an interface file; the result is empty if the cgroup does not exist.

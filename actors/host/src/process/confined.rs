@@ -81,16 +81,16 @@ impl Confined {
         let messages = memfd_create(c"messages", MFdFlags::MFD_CLOEXEC);
         let messages = File::from(messages.map_err(|errno| failed(errno.into()))?);
         let stderr = messages.try_clone().map_err(failed)?;
-        let os = prepare(&command, stdin, stdout, stderr);
+        let os_command = prepare(&command, stdin, stdout, stderr);
         let (signs, received) = channel();
         let (started, child) = channel();
-        let patience = command.deadline();
+        let timeout = command.deadline();
         // Landlock restricts the calling thread for good, so the program needs a dedicated thread.
         let work = move || {
-            let child = start_restricted(os);
+            let child = start_restricted(os_command);
             let pid = child.as_ref().ok().map(Child::id);
-            let is_wanted = started.send(child).is_ok();
-            pid.is_some_and(|pid| is_wanted && watch(pid, &received, patience))
+            let is_received = started.send(child).is_ok();
+            pid.is_some_and(|pid| is_received && watch(pid, &received, timeout))
         };
         let watcher = std::thread::Builder::new().name("confined".to_owned()).spawn(work);
         let watcher = watcher.map_err(failed)?;
@@ -140,7 +140,7 @@ impl Confined {
             }
         }
         // Sending fails if the watchdog has already killed the program and exited.
-        let _over = self.signs.send(Sign::Ended);
+        let _sent = self.signs.send(Sign::Ended);
         let watcher = self.watcher.take();
         let was_killed = watcher.is_some_and(|watcher| watcher.join().unwrap_or_default());
         Ok((self.child.wait()?, was_killed))
@@ -178,14 +178,14 @@ impl Progress {
     /// Reports progress, which restarts the timeout.
     pub fn made(&self) {
         // Sending fails if the program was already killed; waiting for it reports that.
-        let _killed = self.0.send(Sign::AtWork);
+        let _sent = self.0.send(Sign::AtWork);
     }
 }
 
 /// Kills the program if no event arrives within `timeout`. Returns whether it was killed.
-fn watch(pid: u32, signs: &Receiver<Sign>, patience: Duration) -> bool {
+fn watch(pid: u32, events: &Receiver<Sign>, timeout: Duration) -> bool {
     loop {
-        match signs.recv_timeout(patience) {
+        match events.recv_timeout(timeout) {
             Ok(Sign::AtWork) => {}
             Ok(Sign::Ended) | Err(RecvTimeoutError::Disconnected) => return false,
             Err(RecvTimeoutError::Timeout) => {
@@ -197,9 +197,9 @@ fn watch(pid: u32, signs: &Receiver<Sign>, patience: Duration) -> bool {
 }
 
 /// Consumes the command, which closes our copies of its descriptors, so that both sides see EOF.
-fn start_restricted(mut os: std::process::Command) -> io::Result<Child> {
+fn start_restricted(mut os_command: std::process::Command) -> io::Result<Child> {
     restrict()?;
-    os.spawn()
+    os_command.spawn()
 }
 
 fn pid_of(pid: u32) -> Pid {
@@ -219,8 +219,9 @@ fn prepare(
     stderr: File,
 ) -> std::process::Command {
     #[expect(clippy::disallowed_methods, reason = "the one place where confined programs start")]
-    let mut os = std::process::Command::new(PRLIMIT);
-    os.arg(format!("--as={ADDRESS_SPACE_BYTES_MAX}"))
+    let mut os_command = std::process::Command::new(PRLIMIT);
+    os_command
+        .arg(format!("--as={ADDRESS_SPACE_BYTES_MAX}"))
         .arg(format!("--fsize={MESSAGES_BYTES_MAX}"))
         .args(["--core=0", "--"])
         .arg(command.program())
@@ -233,21 +234,21 @@ fn prepare(
         .stdout(Stdio::from(stdout))
         .stderr(Stdio::from(stderr));
     if own_uid() == 0 {
-        os.uid(NOBODY_ELSE).gid(NOBODY_ELSE);
+        os_command.uid(NOBODY_ELSE).gid(NOBODY_ELSE);
     }
-    os
+    os_command
 }
 
 /// Restricts this thread and its children as far as the kernel's Landlock version allows.
 fn restrict() -> io::Result<()> {
     let restricted = || -> Result<_, RulesetError> {
-        let known = ABI::V6;
+        let abi = ABI::V6;
         Ruleset::default()
-            .handle_access(AccessFs::from_all(known))?
-            .handle_access(AccessNet::from_all(known))?
-            .scope(Scope::from_all(known))?
+            .handle_access(AccessFs::from_all(abi))?
+            .handle_access(AccessNet::from_all(abi))?
+            .scope(Scope::from_all(abi))?
             .create()?
-            .add_rules(path_beneath_rules(SYSTEM, AccessFs::from_read(known)))?
+            .add_rules(path_beneath_rules(SYSTEM, AccessFs::from_read(abi)))?
             .restrict_self()
     };
     let status = restricted().map_err(io::Error::other)?;
@@ -262,12 +263,12 @@ mod tests {
     use super::*;
 
     /// Runs a shell script with `input` on stdin, and returns its stdout and its result.
-    fn run(script: &str, input: &str, patience: Duration) -> (String, Result<(), CommandError>) {
+    fn run(script: &str, input: &str, timeout: Duration) -> (String, Result<(), CommandError>) {
         let mut stdin = tempfile::tempfile().expect("made");
         stdin.write_all(input.as_bytes()).expect("written");
         std::io::Seek::rewind(&mut stdin).expect("rewound");
         let (mut reader, writer) = std::io::pipe().expect("made");
-        let command = Command::new("/bin/sh").args(["-c", script]).timeout(patience);
+        let command = Command::new("/bin/sh").args(["-c", script]).timeout(timeout);
         let program = Confined::start(command, stdin.into(), writer.into()).expect("started");
         let mut output = String::new();
         reader.read_to_string(&mut output).expect("text");
@@ -277,21 +278,21 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn it_reads_one_descriptor_and_writes_the_other() {
-        let (output, ended) = run("read line; echo got $line", "this\n", LONG);
-        ended.expect("succeeds");
+    fn program_reads_stdin_and_writes_stdout() {
+        let (output, result) = run("read line; echo got $line", "this\n", LONG);
+        result.expect("succeeds");
         assert_eq!(output, "got this\n");
     }
 
     #[test]
-    fn it_cannot_open_what_everybody_may_read() {
-        let (output, ended) = run("read line </etc/passwd && echo $line", "", LONG);
-        let error = ended.expect_err("not allowed").to_string();
+    fn program_cannot_open_world_readable_files() {
+        let (output, result) = run("read line </etc/passwd && echo $line", "", LONG);
+        let error = result.expect_err("not allowed").to_string();
         assert!(error.contains("ermission denied") && output.is_empty(), "{output} {error}");
     }
 
     #[test]
-    fn of_a_daemon_of_root_it_is_somebody_who_owns_nothing() {
+    fn program_runs_as_the_sandbox_user_if_the_daemon_is_root() {
         let (output, _) = run("/usr/bin/id -u; /usr/bin/id -G", "", LONG);
         let expected = match own_uid() {
             0 => "65533\n65533\n".to_owned(),
@@ -301,21 +302,21 @@ mod tests {
     }
 
     #[test]
-    fn what_does_nothing_is_killed() {
-        let (_, ended) = run("kill -STOP $$", "", Duration::from_millis(50));
-        let error = ended.expect_err("killed");
+    fn stalled_program_is_killed() {
+        let (_, result) = run("kill -STOP $$", "", Duration::from_millis(50));
+        let error = result.expect_err("killed");
         assert!(matches!(error, CommandError::TimedOut { .. }), "{error}");
     }
 
     #[test]
-    fn what_fails_is_quoted() {
-        let (_, ended) = run("echo that went wrong >&2; exit 3", "", LONG);
-        let error = ended.expect_err("failed").to_string();
+    fn error_contains_the_exit_code_and_stderr() {
+        let (_, result) = run("echo that went wrong >&2; exit 3", "", LONG);
+        let error = result.expect_err("failed").to_string();
         assert!(error.contains("exit code 3") && error.contains("that went wrong"), "{error}");
     }
 
     #[test]
-    fn a_program_that_is_not_there_is_named() {
+    fn missing_program_is_reported_as_not_found() {
         let (reader, writer) = std::io::pipe().expect("made");
         let command = Command::new("/usr/bin/no-such-program");
         let error = Confined::start(command, reader.into(), writer.into()).err().expect("refused");

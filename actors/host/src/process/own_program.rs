@@ -13,7 +13,7 @@ use std::path::PathBuf;
 pub fn own_program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let replaced = path.as_os_str().as_bytes().strip_suffix(b" (deleted)");
-    Ok(replaced.map_or_else(|| path.clone(), |it| OsStr::from_bytes(it).into()))
+    Ok(replaced.map_or_else(|| path.clone(), |original| OsStr::from_bytes(original).into()))
 }
 
 /// Executes the program that is now at [`own_program`], with the same arguments. The process keeps

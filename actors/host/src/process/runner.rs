@@ -114,12 +114,12 @@ impl Connected {
     ///
     /// # Errors
     /// [`CommandError::NotAbsolute`], [`CommandError::NotFound`] or [`CommandError::CannotStart`].
-    pub fn start(command: &Command, end: OwnedFd, log: &Path) -> Result<Self, CommandError> {
+    pub fn start(command: &Command, socket: OwnedFd, log: &Path) -> Result<Self, CommandError> {
         let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
         let stderr = File::create(log).map_err(failed)?;
-        let mut os = prepare(command)?;
-        os.stdin(end.try_clone().map_err(failed)?).stdout(end).stderr(stderr);
-        let child = os.spawn().map_err(|source| cannot_start(command, source))?;
+        let mut os_command = prepare(command)?;
+        os_command.stdin(socket.try_clone().map_err(failed)?).stdout(socket).stderr(stderr);
+        let child = os_command.spawn().map_err(|source| cannot_start(command, source))?;
         Ok(Self { child, log: log.to_owned() })
     }
 
@@ -142,14 +142,15 @@ fn prepare(command: &Command) -> Result<tokio::process::Command, CommandError> {
         return Err(CommandError::NotAbsolute { program: command.program().to_owned() });
     }
     #[expect(clippy::disallowed_methods, reason = "the one place where programs are started")]
-    let mut os = tokio::process::Command::new(command.program());
-    os.args(command.arguments())
+    let mut os_command = tokio::process::Command::new(command.program());
+    os_command
+        .args(command.arguments())
         .env_clear()
         .envs(command.environment())
         .current_dir(command.directory())
         .stdin(Stdio::null())
         .process_group(0);
-    Ok(os)
+    Ok(os_command)
 }
 
 pub(crate) fn cannot_start(command: &Command, source: std::io::Error) -> CommandError {
@@ -164,31 +165,31 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
     let stdout = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
     let stderr = stdout.try_clone().map_err(failed)?;
-    let mut os = prepare(command)?;
-    os.stdout(stdout).stderr(stderr).kill_on_drop(false);
-    let child = os.spawn().map_err(|source| cannot_start(command, source))?;
-    let ended = || failed(std::io::Error::other("it exited immediately; see its log"));
-    let pid = child.id().ok_or_else(ended)?;
+    let mut os_command = prepare(command)?;
+    os_command.stdout(stdout).stderr(stderr).kill_on_drop(false);
+    let child = os_command.spawn().map_err(|source| cannot_start(command, source))?;
+    let exited = || failed(std::io::Error::other("it exited immediately; see its log"));
+    let pid = child.id().ok_or_else(exited)?;
     // Tokio reaps a dropped child in the background when it exits.
     drop(child);
     ProcessIdentity::of(pid)
         .map_err(|error| failed(std::io::Error::other(error)))?
-        .ok_or_else(ended)
+        .ok_or_else(exited)
 }
 
 async fn run(command: Command) -> Result<Output, CommandError> {
-    let mut os = prepare(&command)?;
-    os.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut os_command = prepare(&command)?;
+    os_command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     tracing::debug!(command = command.line(), "running a program");
-    let mut child = os.spawn().map_err(|source| cannot_start(&command, source))?;
+    let mut child = os_command.spawn().map_err(|source| cannot_start(&command, source))?;
     let group = child.id();
     let mut stdout = Captured::default();
     let mut stderr = Captured::default();
-    let ended = tokio::time::timeout(
+    let waiting = tokio::time::timeout(
         command.deadline(),
         wait_and_read(&mut child, &mut stdout, &mut stderr),
     );
-    let status = match ended.await {
+    let status = match waiting.await {
         Ok(Ok(status)) => status,
         Ok(Err(source)) => {
             return Err(CommandError::Lost { command_line: command.line(), source });
@@ -234,7 +235,7 @@ async fn wait_and_read(
         _ = &mut reading => child.wait().await,
         status = child.wait() => {
             // On timeout, keep the output that has been read so far.
-            let _cut = tokio::time::timeout(PIPE_GRACE, reading).await;
+            let _timed_out = tokio::time::timeout(PIPE_GRACE, reading).await;
             status
         }
     }
@@ -263,15 +264,15 @@ impl Captured {
     /// Reads until EOF. Data beyond the limit is discarded, so that the program does not block.
     async fn read(&mut self, pipe: Option<impl AsyncRead + Unpin>) {
         let Some(mut pipe) = pipe else { return };
-        let mut piece = [0; READ_BYTES];
-        while let Ok(n_bytes) = pipe.read(&mut piece).await {
+        let mut buffer = [0; READ_BYTES];
+        while let Ok(n_bytes) = pipe.read(&mut buffer).await {
             if n_bytes == 0 {
                 break;
             }
             if self.bytes.len() + n_bytes > OUTPUT_BYTES_MAX {
                 self.overflowed = true;
             } else {
-                self.bytes.extend_from_slice(&piece[..n_bytes]);
+                self.bytes.extend_from_slice(&buffer[..n_bytes]);
             }
         }
     }

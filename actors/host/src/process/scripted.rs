@@ -75,14 +75,15 @@ impl ScriptedRunner {
         script.push_back(Line { command_line, answer });
     }
 
-    fn take(&self, command: &Command, daemon: bool) -> Result<Answer, CommandError> {
+    fn take(&self, command: &Command, is_daemon: bool) -> Result<Answer, CommandError> {
         let command_line = command.line();
         let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        let fits = |line: &Line| {
-            line.command_line == command_line && matches!(line.answer, Answer::Daemon(_)) == daemon
+        let is_match = |line: &Line| {
+            line.command_line == command_line
+                && matches!(line.answer, Answer::Daemon(_)) == is_daemon
         };
         match script.pop_front() {
-            Some(line) if fits(&line) => Ok(line.answer),
+            Some(line) if is_match(&line) => Ok(line.answer),
             Some(line) => {
                 let expected = line.command_line.clone();
                 script.push_front(line);

@@ -59,17 +59,17 @@ impl LogFile {
     /// Brings `records` up to date with the file. The caller must hold the lock.
     pub(super) fn follow(
         directory: &Path,
-        known: Option<Self>,
+        open_log: Option<Self>,
         records: &mut BTreeMap<String, Vec<u8>>,
     ) -> io::Result<Self> {
         let path = directory.join(NAME);
-        let found = match std::fs::metadata(&path) {
-            Ok(found) => Some(found.ino()),
+        let current_inode = match std::fs::metadata(&path) {
+            Ok(metadata) => Some(metadata.ino()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let mut log = match (known, found) {
-            (Some(known), Some(inode)) if known.inode == inode => known,
+        let mut log = match (open_log, current_inode) {
+            (Some(open_log), Some(inode)) if open_log.inode == inode => open_log,
             (_, Some(_)) => {
                 records.clear();
                 Self::of(OpenOptions::new().read(true).write(true).open(&path)?)?
@@ -97,11 +97,11 @@ impl LogFile {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(true).open(&path)?;
         let mut log = Self::of(file)?;
-        let all = records.iter();
-        let all: Vec<Change> = all
+        let changes: Vec<Change> = records
+            .iter()
             .map(|(name, bytes)| Change { name: name.clone(), bytes: Some(bytes.clone()) })
             .collect();
-        log.append(&all)?;
+        log.append(&changes)?;
         std::fs::rename(&path, directory.join(NAME))?;
         Ok(log)
     }
@@ -236,17 +236,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_weighed_only_when_it_has_grown() {
+    fn compaction_is_only_considered_after_the_file_has_grown() {
         let file = tempfile::tempfile().expect("a file");
         let mut log = LogFile::of(file).expect("it has an inode");
         log.read_bytes = REWRITE_BYTES_MIN - 1;
         let nothing = BTreeMap::new();
         assert!(!log.is_wasteful(&nothing), "it is small");
         log.read_bytes = REWRITE_BYTES_MIN;
-        let all = BTreeMap::from([("a".to_owned(), vec![0; REWRITE_BYTES_MIN as usize])]);
-        assert!(!log.is_wasteful(&all), "all of it is needed");
+        let live = BTreeMap::from([("a".to_owned(), vec![0; REWRITE_BYTES_MIN as usize])]);
+        assert!(!log.is_wasteful(&live), "all of it is needed");
         log.read_bytes += REWRITE_BYTES_MIN / GROWTH_PART - 1;
-        assert!(!log.is_wasteful(&nothing), "it has not grown enough to be looked at");
+        assert!(!log.is_wasteful(&nothing), "it has not grown enough to be checked");
         log.read_bytes += 1;
         assert!(log.is_wasteful(&nothing));
     }

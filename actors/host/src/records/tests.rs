@@ -44,7 +44,7 @@ fn names_that_leave_the_directory_are_refused() {
 }
 
 #[test]
-fn two_that_share_a_directory_see_each_others_changes() {
+fn stores_that_share_a_directory_see_each_others_changes() {
     let dir = tempfile::tempdir().expect("tempdir");
     let first = RecordStore::in_directory(dir.path()).expect("made");
     let second = RecordStore::in_directory(dir.path()).expect("made");
@@ -59,7 +59,7 @@ fn two_that_share_a_directory_see_each_others_changes() {
 }
 
 #[test]
-fn what_was_changed_before_an_error_stays_changed() {
+fn changes_before_an_error_are_kept() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = RecordStore::in_directory(dir.path()).expect("made");
     let failed: io::Result<()> = store.exclusive(|records| {
@@ -72,7 +72,7 @@ fn what_was_changed_before_an_error_stays_changed() {
 }
 
 #[test]
-fn a_torn_change_was_never_made_wherever_it_is_torn() {
+fn torn_frame_is_discarded_at_any_length() {
     let whole = {
         let dir = tempfile::tempdir().expect("tempdir");
         let store = RecordStore::in_directory(dir.path()).expect("made");
@@ -95,7 +95,7 @@ fn a_torn_change_was_never_made_wherever_it_is_torn() {
 }
 
 #[test]
-fn a_file_full_of_what_nobody_needs_is_made_anew_and_others_notice() {
+fn log_is_compacted_and_other_stores_follow() {
     let dir = tempfile::tempdir().expect("tempdir");
     let first = RecordStore::in_directory(dir.path()).expect("made");
     let second = RecordStore::in_directory(dir.path()).expect("made");
@@ -106,13 +106,13 @@ fn a_file_full_of_what_nobody_needs_is_made_anew_and_others_notice() {
         put(&first, "large", &large);
     }
     let length = std::fs::metadata(dir.path().join(".records")).expect("there").len();
-    assert!(length < 2 * 1024 * 1024, "{length} bytes are never made anew");
+    assert!(length < 2 * 1024 * 1024, "{length} bytes were never compacted");
     assert_eq!(get(&second, "large"), Some(large));
     assert_eq!(get(&second, "kept").as_deref(), Some(b"1".as_slice()));
 }
 
 #[test]
-fn records_of_the_old_form_are_taken_over() {
+fn records_in_the_legacy_format_are_imported() {
     let dir = tempfile::tempdir().expect("tempdir");
     std::fs::write(dir.path().join("disk.1"), b"old").expect("written");
     std::fs::write(dir.path().join(".lock"), b"").expect("written");
