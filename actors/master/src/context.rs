@@ -1,4 +1,4 @@
-//! What every actor of a leader has: the log, the clock, the reign.
+//! The context that all actors of a master share: the log, the clock, the keys and the master term.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -23,45 +23,47 @@ use crate::lock_waits::LockWaits;
 use crate::reconcilers::master_ip::Address;
 use crate::requests::Requests;
 
-/// How long a commit may take before its outcome counts as unknown. A commit is one flush of a
-/// disk; a disk that needs longer than this is broken or buried under other work, and a job that
-/// waits longer tells nobody why.
+/// How long a commit may take before its outcome counts as unknown. A commit is one disk flush. A
+/// disk that needs longer is broken or overloaded, and waiting longer would only hide that.
 pub(crate) const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How long work with keys waits for a place on the disk pool. A signature takes a millisecond and
-/// a flush some more; lower would fail jobs when a disk hiccups, higher makes nodes wait for one
-/// that is broken.
+/// How long a key operation waits for a thread of the disk pool. A signature takes a millisecond
+/// and a flush a few more. A lower value fails jobs when a disk hiccups; a higher one makes nodes
+/// wait for a broken disk.
 const KEYS_WAIT: Duration = Duration::from_secs(30);
 
 /// Why a key could not be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct SignError {
-    /// What is wrong with the request, the authority or the cluster key.
+    /// What is wrong with the request, the certificate authority or the cluster key.
     pub reason: String,
 }
 
-/// The cluster's keys, as the leader needs them. All but the cluster key itself is in the state,
-/// sealed; what is sealed and when is decided here, how is the implementer's. Every method may
-/// flush a file; callers use a blocking pool.
+/// The operations of the master on the cluster's keys.
+///
+/// All keys except the cluster key are stored sealed in the state. This crate decides what is
+/// sealed and when; the implementation decides how. Any method may flush a file, so callers must
+/// use a blocking pool.
 pub trait CertificateSigner: Send + Sync + 'static {
-    /// What the log lacks of what this node has in files: the first authority's key, sealed. Empty
-    /// once that is in the log.
+    /// Returns the changes that move the first CA key from this node's files into the log, sealed.
+    /// Empty once the log has that key.
     ///
     /// # Errors
-    /// When there is no authority at all, or its files cannot be read.
+    /// [`SignError`] if there is no CA or its files cannot be read.
     fn found(&self, state: &ClusterState) -> Result<Vec<TrustChange>, SignError>;
 
-    /// The log has what was found or sealed anew: files and older cluster keys are removed.
+    /// Removes the key files and old cluster keys that the committed state has made obsolete.
     ///
     /// # Errors
-    /// When the log's secrets cannot be opened (nothing is removed then), or the disk refuses.
+    /// [`SignError`] if the log's secrets cannot be unsealed (nothing is removed then), or on a
+    /// disk error.
     fn settled(&self, state: &ClusterState) -> Result<(), SignError>;
 
-    /// Makes a certificate by the authority that signs: the chain in DER form, its own first.
+    /// Issues a certificate with the signing CA. Returns the chain in DER form, leaf first.
     ///
     /// # Errors
-    /// When the request cannot be read or the authority's key cannot be used.
+    /// [`SignError`] if the request cannot be parsed or the CA key cannot be used.
     fn sign(
         &self,
         state: &ClusterState,
@@ -70,25 +72,25 @@ pub trait CertificateSigner: Send + Sync + 'static {
         csr_der: &[u8],
     ) -> Result<Vec<Vec<u8>>, SignError>;
 
-    /// Makes an authority to take the place of the one that signs. Nobody believes it yet.
+    /// Creates a CA to replace the signing one. No node trusts it yet.
     ///
     /// # Errors
-    /// When the present authority's key cannot be used.
+    /// [`SignError`] if the current CA key cannot be used.
     fn new_authority(
         &self,
         state: &ClusterState,
     ) -> Result<(AuthorityRecord, SealedSecret), SignError>;
 
-    /// The present cluster key, for another full candidate.
+    /// Returns the current cluster key, to be sent to a master candidate that is not a witness.
     ///
     /// # Errors
-    /// When this node does not have it.
+    /// [`SignError`] if this node lacks the key.
     fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyHanded, SignError>;
 
-    /// Seals a secret under the present cluster key.
+    /// Seals a secret with the current cluster key.
     ///
     /// # Errors
-    /// When this node does not have it.
+    /// [`SignError`] if this node lacks the key.
     fn seal(
         &self,
         state: &ClusterState,
@@ -96,35 +98,35 @@ pub trait CertificateSigner: Send + Sync + 'static {
         secret: &[u8],
     ) -> Result<SealedSecret, SignError>;
 
-    /// Opens a secret of the log.
+    /// Unseals a secret that is stored in the log.
     ///
     /// # Errors
-    /// When the log has no secret with this name, or this node lacks the key.
+    /// [`SignError`] if the log has no secret with this name, or this node lacks the key.
     fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError>;
 
-    /// Makes the cluster key that follows, durably, and seals every secret with it. Asked again
-    /// before the change is in the log, it takes the same key.
+    /// Creates and persists the next cluster key, and reseals every secret with it. Until the
+    /// change is committed, further calls reuse the same key.
     ///
     /// # Errors
-    /// When a secret cannot be opened, or the disk refuses.
+    /// [`SignError`] if a secret cannot be unsealed, or on a disk error.
     fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError>;
 }
 
-/// What a leader is started with.
+/// The startup configuration of a master.
 #[derive(Clone)]
 pub struct MasterConfig {
     pub node: NodeUuid,
     /// The cluster's certificate authority.
     pub signer: Arc<dyn CertificateSigner>,
-    /// Where waits for locks are counted; the same over all reigns of the process.
+    /// Lock wait metrics, shared by all master terms of the process.
     pub lock_waits: Arc<LockWaits>,
     /// Version of the program, for `gnt-cluster version` and `info`.
     pub software_version: String,
-    /// What version control calls its sources; may be empty.
+    /// The version control revision of the program; may be empty.
     pub vcs_version: String,
 }
 
-/// What every actor of one reign shares.
+/// The state that all actors of one master term share.
 #[derive(Clone)]
 pub(crate) struct MasterContext {
     pub(crate) system: System,
@@ -132,36 +134,36 @@ pub(crate) struct MasterContext {
     pub(crate) reign: ReignId,
     pub(crate) config: MasterConfig,
     pub(crate) requests: Requests,
-    /// Master candidates without the present cluster key.
+    /// Master candidates that lack the current cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// Decrypted at their first use, and again after a rotation.
     pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
-    /// The address of the master.
+    /// The status of the master IP.
     pub(crate) address: Address,
-    /// Nodes that nobody waits for.
+    /// Nodes that jobs should not wait for.
     pub(crate) absences: Absences,
 }
 
 impl MasterContext {
-    /// Time for entries and log lines.
+    /// The wall-clock time for log entries and job log lines.
     pub(crate) fn now(&self) -> Timestamp {
         now(&self.system)
     }
 
-    /// Whether this node has a connection to that one now.
+    /// Whether this node is currently connected to `node`.
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.system.link().is_some_and(|link| link.is_connected(node))
     }
 
-    /// The state as of now.
+    /// A snapshot of the current state.
     pub(crate) fn state(&self) -> Snapshot {
         self.store.snapshot()
     }
 
-    /// The same, to answer somebody from.
+    /// A snapshot of the current state that is safe to answer clients from.
     ///
     /// # Errors
-    /// When it was found to be wrong: this node leads no more, another one will answer.
+    /// `NotMaster` if this node's state has diverged. The client should ask the next master.
     pub(crate) fn believed_state(&self) -> Result<Snapshot, Fault> {
         let state = self.state();
         match state.divergence() {
@@ -173,7 +175,7 @@ impl MasterContext {
         }
     }
 
-    /// Uses the keys, on the disk pool.
+    /// Runs a key operation on the disk pool.
     pub(crate) async fn keys<T: Send + 'static>(
         &self,
         attempted: &'static str,
@@ -198,29 +200,33 @@ impl MasterContext {
         }
     }
 
-    /// Changes secrets or authorities outside of any job.
+    /// Changes secrets or certificate authorities outside of any job.
     pub(crate) async fn change_trust(&self, changes: Vec<TrustChange>) -> Result<(), Fault> {
         let deltas = changes.into_iter().map(|change| ConfigDelta::Trust(Box::new(change)));
         let command = Command::Config { reign: self.reign, deltas: deltas.collect() };
         self.commit(command).await.map(|_| ())
     }
 
-    /// Proposes a command and waits until it is applied. A refusal by the state is the fault that
-    /// it gives; one by the log is [`FaultCode::StaleToken`]: this leader cannot know what became
-    /// of the command, and whoever proposed it must look again.
+    /// Proposes a command and waits until it is applied.
+    ///
+    /// # Errors
+    /// The state machine's fault if it rejects the command. [`FaultCode::StaleToken`] if Raft
+    /// fails: the outcome is then unknown, and the caller must read the state again.
     pub(crate) async fn commit(&self, command: Command) -> Result<Applied, Fault> {
         self.commit_or(FaultCode::StaleToken, command).await
     }
 
-    /// Whether somebody else could lead when this node cannot.
+    /// Whether another node could become the leader if this one fails.
     fn others_vote(&self) -> bool {
         let this = self.config.node;
         self.store.members().voters.iter().flatten().any(|voter| *voter != this)
     }
 
-    /// The same for somebody who asks from outside: where another node leads now, or soon, the
-    /// outcome is unknown here and known there, and who may ask again asks that one. That the disk
-    /// of the only voter has failed is told at once.
+    /// Like [`Self::commit`], but on behalf of a client.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if another node leads now or soon will, so that the client can retry
+    /// there. A disk failure of the only voter is reported at once.
     pub(crate) async fn commit_asked(&self, command: Command) -> Result<Applied, Fault> {
         self.commit_or(FaultCode::OutcomeUnknown, command).await
     }
@@ -236,7 +242,7 @@ impl MasterContext {
                 Applied::Refused(fault) => Err(fault),
                 applied => Ok(applied),
             },
-            // In the words of the state, which would have refused it too.
+            // The state machine would have rejected it with the same fault.
             Err(ProposeError::NotPermitted(why)) => Err(why.into()),
             Err(error @ (ProposeError::TooLarge { .. } | ProposeError::NotEncodable { .. })) => {
                 failed(FaultCode::WrongInput, error)

@@ -1,8 +1,8 @@
-//! Which nodes are known to be down, so that jobs do not wait for them with their locks.
+//! Tracks which nodes are down, so that jobs do not wait for them while holding locks.
 //!
-//! Every node in use keeps a connection to the master. One without it for a while is down or cut
-//! off; it connects by itself when it is back. The cluster actor notes what the link tells, and
-//! jobs look. A node that carries out jobs for the master does not know.
+//! Every node in use keeps a connection to the master and reconnects by itself. A node that has
+//! been disconnected for a while is down or partitioned. The cluster actor records the link's
+//! events here, and jobs read them. A node that hosts jobs for the master has no such information.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,25 +11,25 @@ use std::time::Duration;
 use gantry_wire::{BootId, NodeId};
 use tokio::time::Instant;
 
-/// How long a node may be without a connection before it counts as down. A daemon that starts again
-/// needs about a second, on a busy machine some; lower would refuse jobs because of that, higher
-/// makes more of them wait for a dead machine.
+/// How long a node may be disconnected before it counts as down. A daemon restarts in about a
+/// second, or a few on a busy machine. A lower value fails jobs during a restart; a higher one
+/// makes more jobs wait for a dead machine.
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 
-/// Cloning is cheap.
+/// A shared handle to the connection history of the nodes. The default value tracks nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Absences(Option<Arc<Noted>>);
 
 struct Noted {
     began: Instant,
-    /// When connections ended.
+    /// When each node was last disconnected.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The run of each daemon whose report is in the picture.
+    /// The boot id of each daemon whose report is in the observed state.
     reported: Mutex<BTreeMap<NodeId, BootId>>,
 }
 
 impl Absences {
-    /// From now on, by a new master.
+    /// Starts tracking for a new master.
     pub(crate) fn begin() -> Self {
         Self(Some(Arc::new(Noted {
             began: Instant::now(),
@@ -38,7 +38,7 @@ impl Absences {
         })))
     }
 
-    /// The connection of a node has ended.
+    /// Records that a node's connection has closed.
     pub(crate) fn lost(&self, node: NodeId) {
         if let Some(noted) = &self.0 {
             let mut lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,14 +46,14 @@ impl Absences {
         }
     }
 
-    /// Records that the picture has the report of this run of a node's daemon.
+    /// Records that the observed state has a report from this boot of the node's daemon.
     pub(crate) fn record_report(&self, node: NodeId, boot: BootId) {
         if let Some(noted) = &self.0 {
             noted.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
         }
     }
 
-    /// Records that the picture shows a node as disconnected.
+    /// Records that the observed state shows a node as disconnected.
     pub(crate) fn forget_report(&self, node: NodeId) {
         if let Some(noted) = &self.0 {
             noted.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
@@ -67,12 +67,12 @@ impl Absences {
         })
     }
 
-    /// Whether a node that has no connection now has had none for long.
+    /// Whether a currently disconnected node has used up its grace period.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
         self.grace(node).is_some_and(|left| left.is_zero())
     }
 
-    /// How long a node that has no connection now may still take to come back, if that is known.
+    /// How much longer a currently disconnected node may take to reconnect, if that is known.
     pub(crate) fn grace(&self, node: NodeId) -> Option<Duration> {
         let noted = self.0.as_ref()?;
         let lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);

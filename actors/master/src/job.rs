@@ -1,10 +1,10 @@
-//! `/job/<id>`: the actor of a job, a thin shell around the job machine.
+//! The job actor (`/job/<id>`), a thin shell around the job state machine.
 //!
-//! Owns the machine of one placement of one job and carries out its effects: asks the logical unit,
-//! the lock actor, the nodes, the log. Spawned by the cluster actor. When it fails it is made
-//! again: the job is placed anew, which voids what the failed one had proposed, and resumed from
-//! the log. Where another node carries the job out, the machine is there, in an actor of the same
-//! kind that the host of jobs has spawned ([`crate::job::hosting`]), and this one is the master's part.
+//! The cluster actor spawns one for each job. It owns the machine of one placement and executes its
+//! effects by calling the logical unit, the lock actor, the nodes and the log. If the actor fails,
+//! it is restarted: the job is placed again, which invalidates the failed actor's proposals, and
+//! resumes from the log. If another node runs the job ([`crate::job::hosting`]), the machine is in
+//! a job actor on that node, and the actor on the master acts as its proxy.
 
 mod call_output;
 pub(crate) mod expected;
@@ -47,37 +47,37 @@ use crate::job::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placemen
 use crate::locks::LockActor;
 use crate::requests::await_holder;
 
-/// Longest wait for locks. A job that has waited a week is forgotten by its owner; ending it frees
-/// the queue.
+/// Timeout for acquiring locks. A job that has waited a week has been forgotten by its owner, and
+/// ending it frees the queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long a node may take to answer whether it is there. Longer than a daemon needs to restart
-/// (about a second), shorter than an operator's patience.
+/// Timeout for a simple request to a node. It is longer than a daemon restart (about a second), but
+/// short enough for an operator to wait.
 const NODE_ANSWER: Duration = Duration::from_secs(10);
 
-/// Pause between attempts to reach a node that does not answer yet.
+/// Delay before a job is placed again.
 const REACH_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct JobActor {
     context: MasterContext,
     side: Side,
     id: JobId,
-    /// Which command it is of, where that is still known.
+    /// The trace id of the submitting command, if it is still known.
     trace: Option<TraceId>,
     attempt: JobAttempt,
     machine: Option<JobMachine>,
-    /// Whether an actor of this job has run before in this reign.
+    /// Whether an actor for this job has already run in this master term.
     placed_before: Arc<AtomicBool>,
-    /// The other node that carries it out, or is to.
+    /// The node that runs the job or is about to, unless that is the master.
     host: Option<NodeUuid>,
-    /// Whether the log has taken a placement by this actor: see [`JobMachine::confirmed`].
+    /// Whether a placement by this actor has been committed; see [`JobMachine::confirmed`].
     is_confirmed: bool,
-    /// Whether the job has said that it waits for answers of nodes.
+    /// Whether the job has reported that it waits for replies from nodes.
     names_silent_nodes: Cell<bool>,
 }
 
 impl JobActor {
-    /// For the master; `host` is to carry the job out.
+    /// Creates the actor on the master. If `host` is set, that node runs the job.
     pub(crate) fn new(
         context: MasterContext,
         (cluster, locks): (LocalRef<ClusterActor>, LocalRef<LockActor>),
@@ -89,7 +89,7 @@ impl JobActor {
         Self { host, ..Self::on(context, side, (id, JobAttempt(0)), trace, placed_before) }
     }
 
-    /// For a placement that is carried out here for the master of another node.
+    /// Creates the actor that runs a job on this node for a remote master.
     pub(crate) fn hosted(
         context: MasterContext,
         hosted: Hosted,
@@ -125,16 +125,16 @@ impl JobActor {
         (self.id, self.attempt)
     }
 
-    /// The trace for a line of the log: every line of a job says whose command it is of.
+    /// The trace id as a log field, which links every log line of a job to its command.
     fn shown(&self) -> Option<DisplayValue<TraceId>> {
         self.trace.map(display)
     }
 
-    /// Makes a machine from the log and starts it.
+    /// Restores the state machine from the log and starts it.
     fn begin(&mut self, ctx: &mut Context<Self>) {
         let state = self.context.state();
         let Some(record) = state.jobs.get(&self.id).filter(|job| !job.status().is_final()) else {
-            // It ended behind its actor: canceled before it began.
+            // The job ended without this actor: it was canceled before it started.
             self.tell(JobNews::Release);
             self.ended(ctx);
             return;
@@ -170,8 +170,8 @@ impl JobActor {
         self.feed(JobEvent::Start, ctx);
     }
 
-    /// Has the job placed anew, then begins again. One whose end came through after all needs no
-    /// new placement, which the log may not take now: its locks are free at once.
+    /// Commits a new placement, then restarts the job. A job whose end was committed after all
+    /// needs no placement, which the log might not accept now; its locks are released at once.
     fn place_again(&mut self, ctx: &mut Context<Self>) {
         self.machine = None;
         self.host = None;
@@ -197,8 +197,8 @@ impl JobActor {
         );
     }
 
-    /// The log does not take it. If this leader's reign is over, it will be stopped by the daemon;
-    /// if not, the log may take it later.
+    /// Handles a rejected proposal. If the master term is over, the daemon stops this actor;
+    /// otherwise the log may accept a new placement later.
     fn stranded(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
         let trace = self.shown();
         let fault = fault.one_line();
@@ -212,7 +212,7 @@ impl JobActor {
         let status = state.jobs.get(&id).map(|job| job.status().as_str());
         tracing::info!(job = %id, trace = self.shown(), status, "job ended");
         if let Some(job) = state.jobs.get(&id) {
-            // A job outlives actors and masters, so its span is made up at its end.
+            // A job outlives actors and masters, so its span is synthesized when it ends.
             let _exported = tracing::debug_span!(
                 target: "gantry_trace",
                 "job",
@@ -232,7 +232,7 @@ impl JobActor {
         ctx.stop();
     }
 
-    /// Gives the machine an event and carries out what it wants.
+    /// Passes an event to the state machine and executes the resulting effects.
     pub(crate) fn feed(&mut self, event: JobEvent, ctx: &mut Context<Self>) {
         let now = self.context.now();
         let Some(machine) = &mut self.machine else { return };
@@ -319,7 +319,7 @@ impl JobActor {
         self.feed(JobEvent::Checked(checked), ctx);
     }
 
-    /// Waits for what this reign does by itself.
+    /// Waits for a reconciler and reports the result to the state machine like the end of a call.
     fn follow(
         &self,
         done: impl Future<Output = Result<(), Fault>> + 'static,
@@ -333,8 +333,8 @@ impl JobActor {
         });
     }
 
-    /// Tells the master's other actors something. What is lost is harmless: locks are free with the
-    /// next placement or the end of the job, and the rest is for people.
+    /// Sends an update to the master's other actors. Losing it is harmless: the next placement or
+    /// the end of the job releases the locks, and the other updates are only informational.
     fn tell(&self, news: JobNews) {
         let what = format_args!("{news:?}").to_string();
         if let Err(error) = self.side.tell(&self.context, self.placement(), news) {
@@ -342,8 +342,8 @@ impl JobActor {
         }
     }
 
-    /// Runs `work` and feeds what it gives, unless the job has been placed anew meanwhile: an
-    /// answer to the old machine means nothing to the new one.
+    /// Runs `work` and feeds its result to the state machine. The result is dropped if the job has
+    /// been placed again meanwhile, because it means nothing to the new machine.
     fn later<T: 'static>(
         &self,
         ctx: &mut Context<Self>,
@@ -359,14 +359,14 @@ impl JobActor {
         });
     }
 
-    /// Another placement has taken over, or the log did not say what became of a proposal. What the
-    /// log has is the truth; if the job is still to be done by this leader, it is placed anew.
+    /// Ends this placement because another has taken over or the outcome of a proposal is unknown.
+    /// The log is authoritative: if this master must still run the job, it is placed again.
     fn abandon(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
         let trace = self.shown();
         tracing::warn!(job = %self.id, trace, fault = fault.one_line(), "placement abandoned");
         match self.side {
             Side::Master { .. } if fault.code == FaultCode::StaleToken => self.place_again(ctx),
-            // A fault of this program: not to be repeated as fast as the log can refuse it.
+            // This is a bug, so do not retry as fast as the log can reject it.
             Side::Master { .. } => self.stranded(fault, ctx),
             Side::Host(_) => self.give_back(fault.clone(), ctx),
         }
@@ -405,8 +405,8 @@ impl JobActor {
             }
             match answer {
                 Ok(granted) => actor.feed(JobEvent::Locks(granted), ctx),
-                // The lock actor was made again meanwhile and knows nothing of the request; or the
-                // job itself has given it up.
+                // The lock actor was restarted and has lost the request, or the job itself has
+                // withdrawn it.
                 Err(fault) => {
                     if actor.machine.as_ref().is_some_and(JobMachine::waits_for_locks) {
                         actor.abandon(&fault, ctx);
@@ -441,7 +441,7 @@ impl JobActor {
             let mut facts = gather_facts(context.clone(), queries).await;
             let state = context.state();
             if state.cluster != asked_in.cluster || state.groups != asked_in.groups {
-                // Questions contain defaults, and no lock protects those.
+                // Queries contain cluster and group defaults, which no lock protects.
                 let mut again = gantry_ops::facts(&op, &state).unwrap_or_default();
                 again.retain(|(node, query)| facts.get(*node, query).is_none());
                 facts = gather_also(context.clone(), again, facts).await;
@@ -533,7 +533,7 @@ impl Actor for JobActor {
     }
 }
 
-/// What people want of the job, as the log has it. To be told twice changes nothing.
+/// Applies a cancellation or priority change that is in the log. This is idempotent.
 impl Handler<JobTouched> for JobActor {
     fn handle(&mut self, _: JobTouched, reply: Reply<()>, ctx: &mut Context<Self>) {
         if let Some(host) = self.host {
@@ -553,7 +553,7 @@ impl Handler<JobTouched> for JobActor {
     }
 }
 
-/// A job whose dependencies ended badly fails before it does anything (row Q33).
+/// Fails a job before it does anything if its dependencies did not end as required.
 fn may_begin(state: &ClusterState, id: JobId) -> Result<(), Fault> {
     match state.jobs.get(&id).map(|record| readiness(state, record)) {
         Some(Readiness::Fails(fault)) => Err(fault),

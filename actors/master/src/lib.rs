@@ -1,8 +1,8 @@
-//! The leader's side: cluster, lock and job actors, and the logical units.
+//! The master role: the cluster, lock and job actors, and the reconcilers.
 //!
-//! It owns who drives the pure machines of `engine` while this node is the master. Started by the
-//! daemon when the store says that this node leads, stopped when it does not. Deliberately absent:
-//! hypervisors, storage, files and processes; whatever happens on a node is asked of its actors.
+//! These actors drive the pure state machines of `engine`. The daemon starts them when this node
+//! becomes the Raft leader and stops them when it loses leadership. They never touch hypervisors,
+//! storage, files or processes; they send such work to the node's actors.
 
 mod cluster;
 mod context;

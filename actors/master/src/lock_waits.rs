@@ -1,16 +1,16 @@
-//! How long jobs wait for locks, counted for whoever measures the daemon.
+//! Metrics about how long jobs wait for locks.
 //!
-//! Owns numbers that only grow as long as the process lives, over all its reigns, and two that say
-//! what is now. Written by the lock actor; read at any time from any thread, without a lock.
-//! Deliberately absent: which jobs and which locks, which is what `gnt-debug locks` shows.
+//! The counters cover all master terms of the process, and two gauges show the current state. The
+//! lock actor writes them, and any thread can read them without a lock. For individual jobs and
+//! locks, see `gnt-debug locks`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Ends of the classes of waits. A lock that is free is granted within a turn of the lock actor.
-/// Any other is held for a step of a job: milliseconds for a change of the configuration, seconds
-/// for a guest that starts or stops, minutes to hours for disks that are copied. Fewer could not
-/// tell these apart, more would be a series each for every master and nobody's question.
+/// Upper bounds of the histogram buckets. A free lock is granted within one turn of the lock actor.
+/// Other locks are held for a job step: milliseconds for a configuration change, seconds for a
+/// guest start or stop, minutes to hours for a disk copy. Fewer buckets could not tell these apart,
+/// and each further one adds a time series for every master.
 const BOUNDS: [Duration; 8] = [
     Duration::from_millis(1),
     Duration::from_millis(10),
@@ -22,32 +22,32 @@ const BOUNDS: [Duration; 8] = [
     Duration::from_secs(3600),
 ];
 
-/// Counts of a process.
+/// The lock metrics of a process.
 #[derive(Debug, Default)]
 pub struct LockWaits {
-    /// Grants by class; the last one is for those beyond all bounds.
+    /// Grants per bucket. The last bucket has no upper bound.
     grants: [AtomicU64; BOUNDS.len() + 1],
     waited_us: AtomicU64,
     waiting: AtomicU64,
     held: AtomicU64,
 }
 
-/// What was counted.
+/// The values of [`LockWaits`] at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockWaitsSeen {
-    /// Requests that were granted, by how long they had waited: up to this, and longer than the one
-    /// before. `None` is without end.
+    /// The number of granted requests per bucket (not cumulative), with the bucket's inclusive
+    /// upper bound. `None` means unbounded.
     pub grants: Vec<(Option<Duration>, u64)>,
-    /// How long all of them together had waited.
+    /// The total wait time of all granted requests.
     pub waited: Duration,
-    /// Jobs that wait now.
+    /// The number of jobs that are waiting.
     pub waiting: u64,
-    /// Locks that are held now, once for each job that holds one. Zero where no master is.
+    /// The number of held locks, counted once per holder. Zero unless this node is the master.
     pub held: u64,
 }
 
 impl LockWaits {
-    /// A request was granted after this time.
+    /// Records a request that was granted after waiting for `waited`.
     pub(crate) fn granted_after(&self, waited: Duration) {
         let class = BOUNDS.iter().take_while(|bound| waited > **bound).count();
         self.grants[class].fetch_add(1, Ordering::Relaxed);
@@ -55,13 +55,13 @@ impl LockWaits {
         self.waited_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// What is now.
+    /// Sets the current numbers of waiting jobs and held locks.
     pub(crate) fn stand(&self, waiting: usize, held: usize) {
         self.waiting.store(waiting as u64, Ordering::Relaxed);
         self.held.store(held as u64, Ordering::Relaxed);
     }
 
-    /// The numbers.
+    /// Reads the current values.
     #[must_use]
     pub fn seen(&self) -> LockWaitsSeen {
         let bounds = BOUNDS.into_iter().map(Some).chain([None]);

@@ -1,7 +1,7 @@
-//! What jobs and commands want of the holders of the log for the moment, and waiting for it.
+//! Pending requests of jobs and commands for Raft membership changes, and ways to wait for them.
 //!
-//! Shared by them and by the duty for the holders ([`crate::reconcilers::membership`]), which
-//! alone does it. Lasts as long as the reign: the next leader is asked again.
+//! The membership reconciler ([`crate::reconcilers::membership`]) executes the requests. They last
+//! only for one master term and must be repeated to the next leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,24 +18,23 @@ use tokio::time::Instant;
 use crate::context::MasterContext;
 use crate::reconcilers::membership::{holds, membership};
 
-/// How often it is looked whether a wish has come true. A look reads a few words in memory; higher
-/// keeps a job waiting that long for nothing.
+/// Each poll only reads a few words of memory. A higher value needlessly delays jobs.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// How long a node that is to leave may go on holding the log. A change of voters needs a majority;
-/// without one nothing else is done either.
+/// Timeout for removing a leaving node from the Raft group. Changing the voters needs a majority,
+/// and without one nothing else works either.
 const RELEASE: Duration = Duration::from_secs(60);
 
-/// How long a job waits until the log is with those whom the flags name. A node that is to hold it
-/// starts its actors anew and gets a snapshot; one that is off would be waited for in vain.
+/// How long a job waits for the membership to match the node flags. A new member restarts its
+/// actors and receives a snapshot. For a dead node, waiting longer would not help.
 const FOLLOW: Duration = Duration::from_secs(30);
 
-/// The requests of one reign.
+/// The membership requests of one master term.
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
     now: Arc<Mutex<HolderRequests>>,
     changed: Arc<Notify>,
-    /// Whether a node holds the log, by its own latest answer. One that restarts is left out.
+    /// Whether each node holds the log, according to its latest reply. Omits restarting nodes.
     confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
@@ -44,17 +43,17 @@ impl Requests {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Ends when there is another wish, or something else to look at.
+    /// Completes when the requests change or a job wakes the reconciler.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Tells waiting jobs which nodes have said that they hold the log, or that they do not.
+    /// Publishes for waiting jobs whether each node has reported that it holds the log.
     pub(crate) fn publish_roles(&self, holds_log: BTreeMap<NodeUuid, bool>) {
         *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = holds_log;
     }
 
-    /// The same for one node. `None` means that it has not answered.
+    /// Publishes the role of one node. `None` means that it has not answered.
     pub(crate) fn publish_role(&self, node: NodeUuid, holds_log: Option<bool>) {
         let mut confirmed = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
         match holds_log {
@@ -73,7 +72,7 @@ impl Requests {
     }
 }
 
-/// Looks again and again whether something is so, until a time.
+/// Polls until `condition` is true. Returns false if `timeout` elapses first.
 pub(crate) async fn becomes(is_so: impl Fn() -> bool, within: Duration) -> bool {
     let until = Instant::now() + within;
     while !is_so() {
@@ -85,8 +84,7 @@ pub(crate) async fn becomes(is_so: impl Fn() -> bool, within: Duration) -> bool 
     true
 }
 
-/// Waits until a node that is about to leave does not hold the log: its disks are then needed for
-/// nothing.
+/// Waits until a leaving node is no longer a Raft member, so that its log can be discarded.
 pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let is_out = || holds(context, node) == Some(false);
     context.requests.change(|requests| {
@@ -103,7 +101,7 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
-/// Whether a holder of the log votes, or no further voter is to be expected.
+/// Whether a Raft member is a voter, or the cluster already has all the voters that it can get.
 fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
     let state = context.state();
     let members = membership(&context.store.committed_members());
@@ -115,7 +113,8 @@ fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
     !members.is_joint && (members.voters.contains(&node) || members.voters.len() >= n_wanted)
 }
 
-/// Waits until the log has followed the flags of a node, and with `in_service` the node itself too.
+/// Waits until the Raft membership matches a node's flags. With `in_service`, also waits until the
+/// node has restarted in its new role.
 pub(crate) async fn await_holder(
     context: &MasterContext,
     node: NodeUuid,
@@ -150,8 +149,8 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
-/// Waits until a node holds the log, or does not, as the flags say. A node that is to vote does so
-/// by then, so that the next one can be switched off.
+/// Waits until a node has joined or left the Raft group, as its flags require. A future voter has
+/// its vote by then, so that the next node can be switched off.
 async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let wanted = || context.state().is_to_hold(node, &context.requests.all());
     let is_so =
@@ -170,10 +169,11 @@ async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(),
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
-/// Hands leadership to a candidate; ends when this node leads no more, or it could not be done.
+/// Transfers leadership to a candidate and waits until this node is no longer the leader.
 ///
 /// # Errors
-/// When the node is no candidate, or does not take over in time. Nothing has changed then.
+/// `UnknownEntity` or `WrongState` if the node is not a master candidate, `EnvironmentError` if it
+/// does not take over in time. Nothing has changed then.
 pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(), Fault> {
     may_lead(&context.state(), to)?;
     context.requests.change(|requests| requests.next = Some(to));
@@ -182,7 +182,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     if becomes(is_over, FAILOVER_WAIT).await {
         return Ok(());
     }
-    // Somebody may want another one meanwhile.
+    // Keep a request for a different node that has arrived meanwhile.
     context.requests.change(|requests| requests.next = requests.next.filter(|next| *next != to));
     let name = context.state().name_of_node(to);
     let why = match context.store.check_fit_to_lead(to) {
@@ -194,7 +194,7 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     Err(Fault::new(FaultCode::EnvironmentError, text))
 }
 
-/// In Ganeti's words (P81).
+/// The error message is the same as in Ganeti.
 fn may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
     if state.may_lead(node, &HolderRequests::default()) {
         return Ok(());

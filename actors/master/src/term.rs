@@ -1,4 +1,4 @@
-//! A reign: from the takeover to the end of leadership.
+//! Starts and stops a master term, which lasts from the takeover to the loss of leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +20,24 @@ use crate::reconcilers::master_ip;
 use crate::reconcilers::master_ip::Address;
 use crate::requests::Requests;
 
-/// Why a leader could not begin its reign.
+/// Why a leader could not start its master term.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The takeover was not committed.
     #[error("take over as the master")]
     TakeOver(#[source] StoreError),
-    /// An actor could not be made.
+    /// An actor could not be spawned.
     #[error("spawn the actors of the master")]
     Spawn(#[source] SpawnError),
 }
 
-/// The actors of one reign.
+/// The running actors and reconcilers of one master term.
 pub struct Master {
     system: System,
     store: Store,
     reign: ReignId,
     context: MasterContext,
-    /// Ends what is done besides the actors.
+    /// Stops the reconcilers.
     ends: watch::Sender<bool>,
 }
 
@@ -48,11 +48,12 @@ impl std::fmt::Debug for Master {
 }
 
 impl Master {
-    /// Takes over: commits the beginning of a reign, then spawns its actors. Nothing is granted and
-    /// no job is resumed before that entry is applied.
+    /// Commits the start of a master term, then spawns its actors. No lock is granted and no job is
+    /// resumed before that entry is applied.
     ///
     /// # Errors
-    /// When this node does not lead (any more), or shuts down.
+    /// [`StartError::TakeOver`] if this node is not the leader or the entry is not committed in
+    /// time, and [`StartError::Spawn`] if the actor system is shutting down.
     pub async fn start(
         system: System,
         store: Store,
@@ -92,18 +93,18 @@ impl Master {
         Ok(Self { system, store, reign, context: keys, ends })
     }
 
-    /// The reign.
+    /// The id of this master term.
     #[must_use]
     pub fn reign(&self) -> ReignId {
         self.reign
     }
 
-    /// Ends the reign on this node: its actors stop where they are. Their jobs are resumed by the
-    /// next leader.
+    /// Ends the master term on this node. Its actors stop wherever they are, and the next leader
+    /// resumes their jobs.
     pub async fn stop(self, grace: Duration) {
         tracing::info!(reign = %self.reign, "this node is no longer the master");
         self.ends.send_replace(true);
-        // Their last messages are on their way before this one.
+        // Wait for the reconcilers, so that their last messages precede the release of the IP.
         drop(tokio::time::timeout(grace, self.ends.closed()).await);
         master_ip::end(&self.context).await;
         let stopped = self.system.stop_and_wait(cluster_path(), grace).await;
@@ -118,7 +119,7 @@ impl Master {
     }
 }
 
-/// The scripts of this machine learn that the master has moved here. Nobody waits for them.
+/// Runs the master-failover hooks on this node without waiting for them.
 fn tell_scripts(context: &MasterContext, former: NodeUuid) {
     let node = context.config.node;
     let state = context.state();

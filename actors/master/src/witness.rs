@@ -1,9 +1,8 @@
-//! Giving leadership away. A witness that is elected does nothing else (design.md 8).
+//! Transfers leadership away from a witness, or from a master that cannot do its work.
 //!
-//! A witness is elected if it alone has the newest entry that a majority has seen, or is the first
-//! to ask. As a leader of the log it sends a candidate what that lacks, which is the log's own
-//! business; it begins no reign, so nobody takes it for the master. A master gives leadership away
-//! when it cannot do its work.
+//! A witness is elected if it alone has the newest committed entry, or if it asks for votes first.
+//! As the Raft leader it replicates the missing entries to a candidate. It never starts a master
+//! term, so no node treats it as the master (design.md 8).
 
 use std::time::Duration;
 
@@ -12,17 +11,17 @@ use gantry_model::ids::NodeUuid;
 use gantry_store::Store;
 use gantry_wire::ErrorChain;
 
-/// How long a candidate may take to lead. An election takes a second at most.
+/// Timeout for a leadership transfer. An election takes at most a second.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
-/// Whether this node is a witness, as far as it knows.
+/// Whether this node is a witness according to its local state.
 #[must_use]
 pub fn is_witness(store: &Store) -> bool {
     store.snapshot().is_witness(&store.node())
 }
 
-/// Hands leadership to the first voter that may be the master, answers, and has nearly all of the
-/// log. Where there is none yet, nothing happens: whoever calls tries again.
+/// Transfers leadership to the first voter that may be the master, responds, and has nearly the
+/// whole log. Does nothing if there is none yet; the caller must retry.
 pub async fn hand_over(store: &Store) {
     let state = store.snapshot();
     let voters = store.members().voters;

@@ -1,5 +1,4 @@
-//! Archiving jobs (rows Q36, S226-S230): finished ones leave the state for the history, when
-//! somebody says so and by themselves when they are old.
+//! Archives finished jobs on request, and reads archived jobs from the history.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
@@ -66,7 +65,7 @@ impl Handler<AutoArchiveJobs> for ClusterActor {
     }
 }
 
-/// A job from the history.
+/// Reads an archived job from the history.
 pub(super) async fn from_history(context: &MasterContext, id: JobId) -> Result<JobRecord, Fault> {
     if id > context.state().last_job {
         return Err(no_such_job(id));

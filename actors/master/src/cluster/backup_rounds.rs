@@ -9,11 +9,11 @@ use gantry_wire::RequestId;
 
 use super::ClusterActor;
 
-/// Time between two looks, and so between two backups on a node.
+/// The polling interval, which is also the minimum time between two backups on a node.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 impl ClusterActor {
-    /// The next look is only planned when the jobs of this one are in the state.
+    /// Polls for due backups. The next poll is scheduled only after this poll's jobs are committed.
     pub(super) fn run_backup_rounds(&self, mut rounds: Rounds, ctx: &mut Context<Self>) {
         ctx.after(LOOK_EVERY, move |actor, ctx| {
             let context = actor.context.clone();
@@ -21,7 +21,7 @@ impl ClusterActor {
             if !ends.is_empty() {
                 let deltas = ends.into_iter().map(ConfigDelta::Repository).collect();
                 let command = Command::Config { reign: context.reign, deltas };
-                // If it fails, the next look repeats it.
+                // If the commit fails, the next poll repeats it.
                 ctx.spawn_then(async move { context.commit_asked(command).await }, |_, _, _| {});
             }
             if jobs.is_empty() {

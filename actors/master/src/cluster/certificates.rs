@@ -1,7 +1,7 @@
-//! Certificates, authorities and the cluster key, for those who may have them.
+//! Handles requests for certificates, the trusted CAs and the cluster key.
 //!
-//! Who asks is known from the connection alone, so a message that was passed on is refused where it
-//! matters who asks.
+//! Only the connection identifies the requester. Requests that depend on this identity are
+//! therefore rejected if they were forwarded.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::NodeRole;
@@ -19,7 +19,7 @@ use gantry_wire::Role;
 use super::ClusterActor;
 use crate::context::{CertificateSigner, SignError};
 
-/// Who asks, by the certificate of its connection and what it is now.
+/// The node that sent a request, and the effective role of its connection.
 struct Asker {
     node: NodeUuid,
     role: Role,
@@ -43,7 +43,7 @@ impl ClusterActor {
         Err(Fault::new(FaultCode::Forbidden, text))
     }
 
-    /// Whom the cluster believes, as it is told to the holder of a certificate.
+    /// The trusted CAs and the holder's revocation status, as sent to a certificate holder.
     fn trust_view(&self, holder: HolderUuid) -> Result<TrustView, Fault> {
         let trust = &self.context.state().trust;
         match &trust.signing {
@@ -56,7 +56,7 @@ impl ClusterActor {
         }
     }
 
-    /// The role that its certificate is to have.
+    /// The role to put into the requester's certificate.
     fn role_for(&self, asker: &Asker, kind: CertificateKind) -> Result<Role, Fault> {
         let state = self.context.state();
         let may_have = |role| may_have(&state, asker.node, role);
@@ -72,8 +72,8 @@ impl ClusterActor {
     }
 }
 
-/// Whether a node may have a certificate of this role in this state, which the certificate will say
-/// that it knows: nothing older revokes it.
+/// Whether a node may have a certificate with this role in `state`. The certificate records the
+/// revision of `state`, so no earlier revocation applies to it.
 fn may_have(state: &ClusterState, node: NodeUuid, role: Role) -> bool {
     state.nodes.get(&node).is_some_and(|known| match role {
         Role::Node => true,
@@ -114,7 +114,7 @@ impl Handler<CertificateRenew> for ClusterActor {
     }
 }
 
-/// Longest name of a holder: it is for a line of the log.
+/// Maximum length of a holder's name, which must fit into a log line.
 const HOLDER_CHARS_MAX: usize = 200;
 
 impl Handler<CertificateIssue> for ClusterActor {
@@ -156,7 +156,7 @@ impl Handler<CertificateIssue> for ClusterActor {
         let signing = async move {
             let record =
                 IssuedRecord { role: role.to_string(), holder: holder.clone(), at: context.now() };
-            // Before it is made: one that nobody knows of cannot be revoked.
+            // Record the certificate before signing it: an unrecorded one could not be revoked.
             let noted = TrustChange::Issue { holder: HolderUuid(id), record };
             context.change_trust(vec![noted]).await?;
             let sign = move |keys: &dyn CertificateSigner, state: &ClusterState| {
@@ -252,8 +252,8 @@ impl Handler<QueryTrust> for ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let view = self.trust_view(asker.node.into());
-        // A connection that is accepted in full was made with a certificate of an authority that
-        // is: what it was waited for has happened.
+        // A connection that is not renewal-only uses a certificate from a fully trusted CA, so the
+        // node has completed its renewal.
         let state = self.context.state();
         let pending = state.trust.retiring.as_ref().map(|retiring| &retiring.pending);
         let was_pending = pending.is_some_and(|pending| pending.contains(&asker.node));
@@ -280,7 +280,7 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
         reply: Reply<Result<ClusterKeyHanded, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        // The role in the certificate has been checked; that the node is one of those now, here.
+        // The certificate's role has been checked. Also check that the node is still a candidate.
         let state = self.context.state();
         let allowed = self.asker(ctx).and_then(|asker| {
             let holds_log = state.nodes.get(&asker.node).is_some_and(|n| n.master_candidate);

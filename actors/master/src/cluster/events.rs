@@ -1,7 +1,7 @@
-//! Answers about the past: earlier configurations, the list of changes, and news for a monitor.
+//! Queries about the past: earlier configurations, the change history, and events for monitors.
 //!
-//! All of them walk back through the history from the present state, and undo each change on the
-//! way. Nothing is kept between two questions.
+//! Each query walks backwards through the history from the current state, and undoes the changes
+//! along the way. Nothing is cached between queries.
 
 use std::collections::VecDeque;
 
@@ -19,15 +19,15 @@ use gantry_store::Earlier;
 use super::ClusterActor;
 use crate::context::MasterContext;
 
-/// A walk from the present into the past.
+/// Iterates over the history, newest record first.
 struct Walk<'a> {
     context: &'a MasterContext,
-    /// The configuration before the records that were passed.
+    /// The configuration before the records that were undone so far.
     state: ClusterState,
     /// The positions that have not been read.
     unread: std::ops::Range<u64>,
     read: VecDeque<HistoryRecord>,
-    /// Whether it has ended at a part that this node lacks. After an import that is for ever.
+    /// Whether the walk stopped at records that this node lacks. After an import, they never come.
     met_gap: bool,
 }
 
@@ -38,7 +38,7 @@ impl<'a> Walk<'a> {
         Self { context, state: state.clone(), unread, read, met_gap: false }
     }
 
-    /// The next older record; `None` at the beginning of what is kept.
+    /// The next older record; `None` at the start of the retained history.
     async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
         if self.read.is_empty() && !self.unread.is_empty() {
             let earlier = self.context.store.history(self.unread.clone()).await;
@@ -56,7 +56,7 @@ impl<'a> Walk<'a> {
         Ok(self.read.pop_front())
     }
 
-    /// Passes a record, and says what people are told of it.
+    /// Undoes a record, and returns the event to show for it, if any.
     fn pass(&mut self, record: &HistoryRecord) -> Result<Option<Event>, Fault> {
         let what = match &record.event {
             HistoryEvent::Job { .. } => return Ok(None),
@@ -83,7 +83,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The configuration before the entry `revision`, and a sentence that says what it is.
+/// The configuration before the entry `revision`, and a note that describes it to the user.
 pub(super) async fn before(
     context: &MasterContext,
     now: &ClusterState,
@@ -141,7 +141,7 @@ pub(super) async fn since(
     Ok(events)
 }
 
-/// Keeps what concerns objects of this name; false if nothing does.
+/// Keeps only the parts of an event that concern objects with this name. False if there are none.
 fn narrow(event: &mut Event, wanted: &str) -> bool {
     let is_it = |name: &str| {
         name.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -247,7 +247,7 @@ impl Handler<QueryNews> for ClusterActor {
             let News { mut events, is_cut, .. } =
                 latest(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
-            // Stable, so a change stays before the end of its job, which has the same time.
+            // The sort is stable, so a change stays before the end of its job, at the same time.
             events.sort_by_key(|event| event.at);
             let n_older = events.len().saturating_sub(EVENTS_MAX);
             Ok(News { events: events.split_off(n_older), is_cut: is_cut || n_older > 0, cursor })

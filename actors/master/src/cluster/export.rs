@@ -1,7 +1,7 @@
-//! The whole state as one document, in pieces, for `gantry state export`.
+//! Serves the whole state as one document, in chunks, for `gantry state export`.
 //!
-//! A document is made when its first piece is asked for, and kept until the last was given or
-//! nobody asks any more. One at a time: whoever begins another ends the one before.
+//! The request for the first chunk creates the document. It is kept until the last chunk is sent or
+//! the client goes idle. There is one export at a time: a new one aborts the previous one.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use gantry_runtime::{BlockingClass, Context, Handler, Reply};
 use super::ClusterActor;
 use crate::context::MasterContext;
 
-/// Bytes in one piece. Lower costs round trips, higher delays what shares the connection.
+/// The chunk size. Smaller chunks cost round trips; larger ones delay the connection's other users.
 const PIECE_BYTES: usize = 1024 * 1024;
 
-/// How long a document is kept when no piece of it is asked for: a piece takes milliseconds. Lower
-/// breaks off an export over a bad line, higher keeps its memory for somebody who is gone.
+/// How long a document is kept without a request; a chunk normally takes milliseconds. Less would
+/// abort exports over a bad link; more would hold the memory for a client that is gone.
 const KEPT: Duration = Duration::from_secs(60);
 
-/// How long making one may take. A state of 20,000 instances needs a second or two.
+/// The timeout for encoding the document. A state with 20,000 instances takes a second or two.
 const MAKING: Duration = Duration::from_secs(25);
 
 /// A document that is being fetched.
 pub(super) struct Export {
     revision: u64,
     bytes: Vec<u8>,
-    /// How many pieces were asked for: tells whether anybody still does.
+    /// The number of chunk requests so far, used to detect an idle client.
     n_asked: u64,
 }
 
@@ -82,7 +82,7 @@ impl Handler<ExportState> for ClusterActor {
 }
 
 impl ClusterActor {
-    /// Nobody may come for the rest.
+    /// Drops the export once its client stops requesting chunks.
     fn forget_export_later(&self, ctx: &mut Context<Self>) {
         let Some(n_asked) = self.export.as_ref().map(|export| export.n_asked) else { return };
         ctx.spawn_then(tokio::time::sleep(KEPT), move |actor, (), ctx| match &actor.export {

@@ -1,7 +1,7 @@
-//! The master role is handed to another node (rows C13, P34, P81).
+//! Handles `gnt-cluster master-failover`, a planned transfer of the master role to another node.
 //!
-//! Asked of the leader, by whoever wants another one: to work on the machine, or because it is
-//! slow. What a leader that is gone needs is an election, which nobody has to ask for.
+//! The request goes to the current leader, for example before maintenance on its machine or because
+//! it is slow. If the leader is lost, an election takes place automatically.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::MasterFailover;

@@ -1,7 +1,8 @@
-//! Keeps the verdict of `gnt-cluster verify` current, and answers with it.
+//! Keeps the result of `gnt-cluster verify` up to date, and answers health queries with it.
 //!
-//! The checks are in `lu::verify`. This decides when they run and which nodes are examined again,
-//! and remembers since when each finding holds. Nothing is durable: a new master starts over.
+//! The checks are in `gantry_ops::verify`. This module decides when they run and which nodes are
+//! examined again, and tracks the age of each finding. Nothing is persisted: a new master starts
+//! from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,38 +28,38 @@ use super::query_pool::is_looker;
 use crate::context::MasterContext;
 use crate::job::gather_facts;
 
-/// How often it is seen whether something has happened. Higher makes "first seen" less exact.
+/// How often to poll for changes. A longer interval makes "first seen" less exact.
 const TICK: Duration = Duration::from_secs(5);
 
-/// The pause after a look is this many times as long as the look, so that a busy cluster spends
-/// two percent of a core on it.
+/// The delay after a health check is this many times its duration, so that a busy cluster spends
+/// about two percent of a core on health checks.
 const PAUSE_FACTOR: u32 = 50;
 
-/// Ticks between two looks while nothing happens. Higher is late to notice a repair on a node.
+/// Ticks between health checks while nothing changes. More would delay noticing a repaired node.
 const QUIET_TICKS: u32 = 12;
 
-/// How old the examination of a healthy node may be. Lower makes LVM scan its devices more often.
+/// Maximum age of a healthy node's examination. A lower one makes LVM scan its devices more often.
 const EXAMINED_AGE_MAX: Millis = Millis(5 * 60_000);
 
-/// The same for a node with findings, while nobody asks.
+/// Maximum age of the examination of a node with findings, for background checks.
 const SUSPECT_AGE: Millis = Millis(60_000);
 
-/// The same if a reader asks. Readers must not keep nodes busy.
+/// The maximum age when a read-only client asks. Such clients must not keep nodes busy.
 const SUSPECT_AGE_FOR_READERS: Millis = Millis(10_000);
 
-/// How long a look waits for nodes that are examined again; then their last answers count.
+/// How long a health check waits for nodes to respond. After that it uses their previous results.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long a look waits for a thread.
+/// How long a health check waits for a compute thread.
 const THREAD_WAIT: Duration = Duration::from_secs(30);
 
-/// What is remembered between two looks.
+/// The state that is kept between health checks.
 #[derive(Default)]
 pub(super) struct Health {
     examined: Mutex<BTreeMap<NodeUuid, Arc<Examined>>>,
-    /// The nodes that are being examined. One examination at a time is enough.
+    /// The nodes that are being examined. Each node has at most one examination in flight.
     asking: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
-    /// Answers from before this time are too old.
+    /// Examination results from before this time are stale.
     doubted: Mutex<Option<Timestamp>>,
     /// Held while checks run, so that an older verdict never replaces a newer one.
     past: tokio::sync::Mutex<Past>,
@@ -68,20 +69,21 @@ pub(super) struct Health {
 
 #[derive(Default)]
 struct Past {
-    /// By object, code and text: since when, and after what.
+    /// The first occurrence and the cause of each finding, by object, code and text.
     findings: BTreeMap<(String, Code, String), (Timestamp, Option<String>)>,
-    /// The length of the history at the last look.
+    /// The length of the history at the last health check.
     position: Option<u64>,
 }
 
 impl Health {
-    /// A job has examined the nodes itself. What it has found must not be missing here.
+    /// Marks all examination results as stale. Called after a job has examined the nodes itself, so
+    /// that its findings also appear here.
     pub(super) fn doubt_all(&self, now: Timestamp) {
         *lock(&self.doubted) = Some(now);
     }
 }
 
-/// What the last look in the background saw.
+/// The state of the background polling: the last fingerprint, and the ticks since it was checked.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Rhythm {
     signs: (u64, usize, usize),
@@ -92,7 +94,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Numbers that change with the configuration, guests, connections and the health of disks.
+/// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
 fn signs(state: &ClusterState, picture: &Picture) -> (u64, usize, usize) {
     let nodes = state.nodes.keys().filter_map(|node| picture.node(*node));
     let troubles: Vec<_> =
@@ -101,7 +103,7 @@ fn signs(state: &ClusterState, picture: &Picture) -> (u64, usize, usize) {
 }
 
 impl ClusterActor {
-    /// Looks whenever something has happened, as long as this actor lives.
+    /// Runs a health check whenever something changes, for the lifetime of this actor.
     pub(super) fn watch_health(
         &self,
         (rhythm, pause): (Rhythm, Duration),
@@ -132,7 +134,7 @@ impl ClusterActor {
     }
 }
 
-/// One look at the cluster, beside the actor.
+/// One health check of the cluster, which runs outside the actor.
 struct Look {
     context: MasterContext,
     health: Arc<Health>,
@@ -140,10 +142,10 @@ struct Look {
 }
 
 impl Look {
-    /// The state and the reports of the same moment.
+    /// A consistent snapshot of the cluster state and the nodes' reports.
     async fn known(&self) -> Result<(Snapshot, Evidence), Fault> {
         let (send, receive) = tokio::sync::oneshot::channel();
-        // If the actor is gone, so is the sender.
+        // If the actor is gone, the sender is dropped and receiving fails.
         let _sent = self.actor.act(move |actor, _| {
             drop(send.send((actor.context.state(), Arc::clone(&actor.picture))));
         });
@@ -154,9 +156,9 @@ impl Look {
         Ok((state, Evidence { picture, examined, overdue, work, depth: Depth::Routine }))
     }
 
-    /// Examines the nodes whose last answer is old or for another configuration, and those with
-    /// findings if it is older than `suspect_age`: the operator may just have repaired them.
-    /// Returns those that are not done within [`PATIENCE`].
+    /// Examines the nodes whose last result is old or belongs to another configuration. For nodes
+    /// with findings the age limit is `suspect_age`, because the operator may just have repaired
+    /// them. Returns the nodes that have not responded within [`PATIENCE`].
     async fn examine(&self, suspect_age: Millis) -> Result<BTreeSet<NodeUuid>, Fault> {
         let Self { context, health, .. } = self;
         let (state, evidence) = self.known().await?;
@@ -182,7 +184,7 @@ impl Look {
         let context = context.clone();
         let health = Arc::clone(health);
         let (send, begun) = tokio::sync::oneshot::channel();
-        // The actor owns this task, so that an answer counts even if nobody waits for it any more.
+        // The actor owns this task, so that late results are kept even if the caller stops waiting.
         let _sent = self.actor.act(move |_, ctx| {
             let mut due = due;
             health.asking.send_modify(|asking| due.retain(|node, _| asking.insert(*node)));
@@ -200,7 +202,7 @@ impl Look {
         Ok(wanted)
     }
 
-    /// Runs all checks on what is known now.
+    /// Runs all checks on the current state and the latest examination results.
     async fn judge(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
         let Self { context, health, .. } = self;
         let mut past = health.past.lock().await;
@@ -262,7 +264,7 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
                     nodes.extend(state.find_instance(object).into_iter().flat_map(|it| it.nodes()));
                 }
                 Code::NodeN1 | Code::ExTags => {}
-                // It is being examined. Asking again at each look would keep a slow node late.
+                // The node is still being examined. Asking at every check would keep it overdue.
                 Code::NodeRpc if !problem.is_error => {}
                 // These compare the nodes of a group.
                 Code::NodeOs
@@ -318,7 +320,8 @@ impl Past {
     }
 }
 
-/// How the guest of an instance that is down has ended. The log learns that a moment later.
+/// The signal that killed the guest of an instance that is down. The log may record it slightly
+/// after the finding first appears.
 fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
     let is_down = finding.problem.code == Code::InstanceDown;
     let instance = is_down.then(|| state.find_instance(&finding.object).ok())??;
@@ -326,7 +329,7 @@ fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
     Some(format!("its guest was killed by signal {}", last.signal?))
 }
 
-/// The event in words, if it can have led to the finding.
+/// Describes the event, if it may have caused the finding.
 fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
     let name = &finding.object;
     let code = finding.problem.code;
@@ -348,7 +351,7 @@ fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<Strin
         Code::NodeOobPath | Code::NodeUserScripts | Code::NodeDrbdHelper => {
             is_own(object) || is_setting(object)
         }
-        // What breaks on a machine has no cause in the configuration.
+        // Faults on a machine are not caused by the configuration.
         _ => false,
     };
     // A start or a stop only changes how much memory is needed.

@@ -1,8 +1,8 @@
-//! Jobs that people touch: asked to stop (rows C89, Q34, Q35), made more or less urgent (C93, Q31).
+//! Handles requests to cancel a job or to change its priority.
 //!
-//! What is wanted is an entry of the log first. Then the job's actor, if it has one, is told to
-//! look; if that word is lost it still finds the wish in the log, at the latest when it wants to
-//! begin an opcode, which the log then refuses.
+//! The request is first committed to the log. Then the job's actor, if there is one, is notified.
+//! If the notification is lost, the actor still finds the request in the state, at the latest when
+//! it tries to begin an opcode and the state machine rejects that.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ impl Handler<CancelJob> for ClusterActor {
             return;
         };
         if record.status().is_final() {
-            // Who asks again after a change of leader cannot know that it was they who stopped it.
+            // A client that retries after a failover cannot know that its own request succeeded.
             let is_canceled = record.status() == JobStatus::Canceled;
             reply.send(Ok(if is_canceled { stopped(record) } else { Canceled::Over }));
             return;
@@ -89,7 +89,7 @@ impl Handler<ChangeJobPriority> for ClusterActor {
                         Ok(PriorityChanged::Done { priority })
                     }
                     (Ok(_), None) => Ok(PriorityChanged::Finished),
-                    // It may have gone on while the entry was on its way.
+                    // The job may have advanced while the entry was being committed.
                     (Err(fault), record) => record.and_then(|r| unchangeable(r)).ok_or(fault),
                 });
             },
@@ -98,13 +98,13 @@ impl Handler<ChangeJobPriority> for ClusterActor {
 }
 
 impl ClusterActor {
-    /// The log has the wish that a job stops.
+    /// Stops a job after its cancellation has been committed.
     fn stop_job(&mut self, job: JobId, reply: CancelAnswer, ctx: &mut Context<Self>) {
         let state = self.context.state();
         let record = state.jobs.get(&job);
         let status = record.map(|record| record.status());
         if !self.scheduler.is_running(job) {
-            // It has no actor; if it has ended, that was all of it.
+            // The job has no actor. If it has ended, it was simply removed from the queue.
             let dequeued = status.is_none_or(JobStatus::is_final);
             self.job_ended(job, ctx);
             reply.send(Ok(if dequeued { Canceled::Dequeued } else { Canceled::Acts }));
@@ -116,7 +116,7 @@ impl ClusterActor {
             reply.send(Ok(Canceled::Acts));
             return;
         }
-        // Answered when it has ended, its locks free, or when that takes long; only once.
+        // Reply exactly once: when the job has ended and released its locks, or on timeout.
         let answer = Rc::new(Cell::new(Some(reply)));
         let late = Rc::clone(&answer);
         self.on_job_end(
@@ -140,7 +140,7 @@ impl ClusterActor {
         .detach();
     }
 
-    /// The log did not take the wish: the job has ended meanwhile, or it is the log that refuses.
+    /// Handles a failed commit: either the job has ended in the meantime, or `fault` is returned.
     fn not_stopped(&self, job: JobId, fault: Fault) -> Result<Canceled, Fault> {
         let state = self.context.state();
         match state.jobs.get(&job).map(|record| record.status()) {
@@ -149,7 +149,7 @@ impl ClusterActor {
         }
     }
 
-    /// Tells the actor of a job to look at the log.
+    /// Tells a job's actor that its record has changed.
     fn touch(&self, job: JobId) {
         if !self.scheduler.is_running(job) {
             return;
@@ -161,12 +161,12 @@ impl ClusterActor {
     }
 }
 
-/// What there is to say of a job that was canceled.
+/// The reply for a job that was canceled.
 fn stopped(record: &JobRecord) -> Canceled {
     record.left_by_cancel().map_or(Canceled::Stopped, Canceled::GaveUp)
 }
 
-/// Why the urgency of a job cannot be changed, as far as the log knows.
+/// Why a job's priority cannot be changed, according to its record; `None` if it can.
 fn unchangeable(record: &JobRecord) -> Option<PriorityChanged> {
     if record.status().is_final() {
         Some(PriorityChanged::Finished)

@@ -1,4 +1,4 @@
-//! Join tokens, and nodes that present them.
+//! Issues join tokens and admits the nodes that present them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,33 +29,33 @@ use super::level::check_joiner;
 use super::submit::no_priority;
 use crate::context::{CertificateSigner, MasterContext};
 
-/// Master candidates that a token names. With fewer it is lost with one machine. With more it gets
-/// longer, and ends more often: whenever one of them is removed or demoted.
+/// Maximum number of master candidates in a token. With fewer, one dead machine makes the token
+/// useless. With more, it is longer and expires more often: when any of them is removed or demoted.
 const CANDIDATES_NAMED_MAX: usize = 3;
 
-/// Addresses of each of them in a token: one of each version of IP.
+/// Maximum number of addresses per candidate in a token: one for each IP version.
 const ADDRESSES_OF_ONE_MAX: usize = 2;
 
-/// How long the name of a candidate may take to be looked up. Lower leaves out those of a slow
-/// resolver, higher keeps whoever adds a node waiting for one that does not answer.
+/// Timeout for resolving a candidate's name. A lower value omits candidates behind a slow resolver;
+/// a higher one delays `node add` when a resolver does not answer.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of the secret of a token.
+/// Length of a token's secret.
 const SECRET_BYTES: usize = 32;
 
-/// Longest certificate request. That of a node's key has 250 bytes; lower refuses another kind of
-/// key, higher lets strangers have more hashed.
+/// Maximum length of a certificate request, which normally has 250 bytes. A lower value would rule
+/// out other key types; a higher one lets unauthenticated peers make the master hash more data.
 const CSR_BYTES_MAX: usize = 2_048;
 
-/// Longest address of a node: its name, a colon and a port. It goes into the log.
+/// Maximum length of a node's address (name, colon and port). The address is stored in the log.
 const ADDRESS_BYTES_MAX: usize = NAME_BYTES_MAX + ":65535".len();
 
-/// Requests that wait for the job of one token. A node asks at one address after the other; lower
-/// would refuse the last of them, higher lets the holder of a token fill memory.
+/// Maximum number of requests that wait for one token's job. A node tries each address in turn, so
+/// a lower value would reject its last attempt; a higher one lets a token holder fill the memory.
 const WAITING_MAX: usize = 8;
 
-/// How long before a joining node stops waiting its job is canceled. That takes an entry of the
-/// log. Higher gives running jobs less time to end.
+/// The join job is canceled this long before the node stops waiting, because canceling takes a log
+/// entry. A higher value gives the running jobs less time to finish.
 const ANSWER_BEFORE: Duration = Duration::from_secs(10);
 
 impl Handler<TokenIssue> for ClusterActor {
@@ -105,8 +105,8 @@ impl Handler<TokenIssue> for ClusterActor {
     }
 }
 
-/// The master first, then candidates that pass a request on to whoever is the master by then. Not
-/// the node that joins: where it comes again, it is about to be demoted.
+/// Selects the nodes that a token names: the master, then connected candidates, which forward the
+/// request to the current master. A rejoining node is excluded because it is about to be demoted.
 fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
     let state = context.state();
     let this = context.config.node;
@@ -134,7 +134,7 @@ async fn doors_of(node: &Node) -> Result<Vec<Door>, Fault> {
     Ok(doors.take(ADDRESSES_OF_ONE_MAX).collect())
 }
 
-/// Commits the record, then makes the text that contains the secret.
+/// Commits the token record, then returns the token text, which contains the secret.
 async fn issue(
     context: MasterContext,
     record: JoinTokenRecord,
@@ -174,13 +174,13 @@ async fn issue(
     Ok(TokenIssued { token: token.to_string(), expires, address, replaces })
 }
 
-/// What becomes of a request to join.
+/// How a join request is handled.
 enum Admission {
-    /// Its job has ended well, and the answer was lost.
+    /// The job has succeeded, but the reply was lost.
     Done,
-    /// Its job has not ended.
+    /// The job has not finished yet.
     Waits(JobId),
-    /// It needs a job.
+    /// A job must be submitted.
     New,
 }
 
@@ -202,7 +202,7 @@ impl Handler<Join> for ClusterActor {
                         new one with `gantry node add`";
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         };
-        // The same request again is the same holder, whose answer may have been lost.
+        // An identical request comes from the same node, whose reply may have been lost.
         let key_hash = hex(&Sha256::digest(&csr));
         let decided = check_joiner(&token.node_name, levels, state.level)
             .and_then(|()| check_kept(&state, token, keeps))
@@ -238,11 +238,11 @@ impl Handler<Join> for ClusterActor {
     }
 }
 
-/// Who is to be told what has become of its request.
+/// A join request that waits for its reply.
 struct Joiner {
     node: NodeUuid,
     csr: Vec<u8>,
-    /// Until then its job may wait.
+    /// The job is canceled if it has not started by then.
     until: Instant,
     reply: Reply<Result<Joined, Fault>>,
 }
@@ -295,7 +295,8 @@ impl ClusterActor {
     }
 }
 
-/// Whoever joins has shown nothing yet: what is too long is neither hashed nor stored.
+/// The sender is not authenticated yet, so oversized fields are rejected before they are hashed or
+/// stored.
 fn check_lengths(request: &Join) -> Result<(), Fault> {
     let Join { secret, csr, address, .. } = request;
     let wrong = |text| Err(Fault::new(FaultCode::WrongInput, text));
@@ -312,7 +313,7 @@ fn check_lengths(request: &Join) -> Result<(), Fault> {
     }
 }
 
-/// Decides before there is a job: each one takes the lock of the whole cluster.
+/// Checks the token before a job is submitted, because each join job locks the whole cluster.
 fn admission(
     state: &ClusterState,
     token: &JoinTokenRecord,
@@ -334,7 +335,7 @@ fn admission(
     }
 }
 
-/// The job that adds a node by a token, if it has not ended.
+/// Returns the unfinished job that adds a node with this token, if there is one.
 fn job_of<'a>(state: &'a ClusterState, secret_hash: &str) -> Option<(JobId, &'a NodeAdd)> {
     let unfinished = state.unfinished.iter().filter_map(|id| state.jobs.get(id));
     unfinished.flat_map(|job| job.ops.iter().map(|op| (job.id, &op.input.op))).find_map(
@@ -358,15 +359,16 @@ fn cancel_unless_begun(job: JobId, until: Instant, ctx: &mut Context<ClusterActo
     ctx.spawn_then(tokio::time::sleep_until(until), move |actor, (), ctx| {
         if actor.context.state().unfinished.contains(&job) {
             let cluster = ctx.system().actor_ref::<CancelJob>(cluster_path());
-            // One that has begun is over soon, and then the node hears of it.
+            // A job that has started finishes soon, and the node then gets its result.
             let asked = cluster.ask(CancelJob { job, kill: false }, ANSWER_BEFORE);
             ctx.spawn_then(asked, |_, _, _| ());
         }
     });
 }
 
-/// A directory with the state of a node is for that node only, and only when it comes again. One of
-/// a node that was removed from this cluster, maybe while it was off, is free.
+/// Checks the state directory that the joining node already has. Only the same node may reuse it,
+/// and only to rejoin. The directory of a node that was removed from this cluster, perhaps while it
+/// was powered off, is free for any node.
 fn check_kept(
     state: &ClusterState,
     token: &JoinTokenRecord,
@@ -386,7 +388,7 @@ fn check_kept(
     Err(Fault::new(FaultCode::Forbidden, text))
 }
 
-/// Why the job that was to add a node did not.
+/// Returns why a join job failed, or `None` if it succeeded.
 fn failure_of(job: &JobRecord) -> Option<Fault> {
     if job.status() == JobStatus::Success {
         return None;
@@ -401,7 +403,7 @@ fn failure_of(job: &JobRecord) -> Option<Fault> {
     Some(fault.unwrap_or_else(|| Fault::new(FaultCode::InternalError, text)))
 }
 
-/// What a node needs, once the job that added it has ended well.
+/// Signs the node's certificate and builds the reply, unless the join job has failed.
 async fn welcome(
     context: MasterContext,
     node: NodeUuid,

@@ -1,13 +1,13 @@
-//! The state level rises automatically.
+//! Raises the state level automatically.
 //!
-//! Every few seconds the holders of the log are asked what their programs know; when all of them
-//! know the next level, it is raised. Asked anew each time and raised at once: what a holder said
-//! in an earlier run counts for nothing. One that is started with an older program between its
-//! answer and the entry meets the entry and stops, by its store; nothing is guessed.
+//! Every few seconds the master asks the Raft members which levels their programs support. When all
+//! of them support the next level, it is raised at once; answers from earlier rounds are never
+//! reused. If a member is restarted with an older program between its answer and the log entry, its
+//! store stops at that entry.
 //!
-//! Nodes that do not hold the log are not asked. They apply nothing, a call that they do not know
-//! they refuse before anything is done, and one of them that is off for good would keep the level
-//! down for ever. They are looked at when they join.
+//! Other nodes are not asked. They apply no log entries, they reject unknown calls before doing
+//! anything, and one permanently dead node would block the level forever. Their level is checked
+//! when they join.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,13 +23,12 @@ use gantry_runtime::Context;
 use super::ClusterActor;
 use crate::context::MasterContext;
 
-/// How often the holders of the log are asked. Lower costs messages for nothing, because programs
-/// change some times a year; higher and people who upgrade the last node wait for the new version
-/// to show.
+/// Interval at which the Raft members are polled. Programs change only a few times a year, so a
+/// lower value wastes messages; a higher one delays the new level after the last upgrade.
 const LEVEL_EVERY: Duration = Duration::from_secs(10);
 
 impl ClusterActor {
-    /// Raises the level as far as it may rise, now and every so often, as long as this actor lives.
+    /// Raises the level as far as possible, now and then periodically while this actor runs.
     pub(super) fn raise_level(&self, ctx: &mut Context<Self>) {
         ctx.spawn_then(raise(self.context.clone()), |actor, standing, ctx| {
             if standing != actor.level {
@@ -40,7 +39,7 @@ impl ClusterActor {
         });
     }
 
-    /// Where the level is, as of now; who holds it back, as of the last time they were asked.
+    /// Returns the current level and the members that blocked the next one at the last poll.
     pub(super) fn level_standing(&self, state: &ClusterState) -> LevelStanding {
         LevelStanding { level: state.level, ..self.level.clone() }
     }
@@ -88,7 +87,7 @@ fn standing(state: &ClusterState, known: &BTreeMap<NodeUuid, Option<Levels>>) ->
     LevelStanding { level, newest, held_by: held_by.collect() }
 }
 
-/// Whether a node with such a program may join: it may come to hold the log at any time.
+/// Checks that a joining node supports the current level: it may become a Raft member at any time.
 pub(super) fn check_joiner(name: &NodeName, levels: Levels, level: u32) -> Result<(), Fault> {
     if levels.knows(level) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Both sides of a merge of clusters (row C258). `gantry_ops::merge` decides what is added.
+//! Handles both sides of a cluster merge. `gantry_ops::merge` decides what is added.
 
 use std::sync::Arc;
 
@@ -83,7 +83,7 @@ async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), 
     context.commit_asked(Command::Config { reign: context.reign, deltas }).await.map(drop)
 }
 
-/// The two clusters seal with different keys, so they compare and exchange the values.
+/// The two clusters seal with different keys, so they compare and exchange the plain values.
 async fn with_open_secrets(context: &MasterContext) -> Result<ClusterState, Fault> {
     let mut state = ClusterState::clone(&context.state());
     for (name, repository) in state.repositories.clone() {
@@ -104,7 +104,7 @@ async fn with_open_secrets(context: &MasterContext) -> Result<ClusterState, Faul
     Ok(state)
 }
 
-/// Seals what a change brings from the other cluster. Returns the changes that must precede it.
+/// Seals the secrets in a delta from the other cluster. Returns the deltas that must precede it.
 async fn seal_secrets(
     context: &MasterContext,
     delta: &mut ConfigDelta,

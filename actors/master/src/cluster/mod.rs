@@ -1,9 +1,9 @@
-//! `/cluster`: the cluster actor. Commands, nodes and jobs talk to it.
+//! The cluster actor (`/cluster`), which serves requests from commands, nodes and jobs.
 //!
-//! Owns the picture of the nodes, the order of the queue, and who waits for which job, all of one
-//! reign and none of it durable: made again, it reads the state and asks the nodes. It decides
-//! nothing itself: tables are filled by `engine::query`, the queue is ordered by
-//! `engine::jobs::Scheduler`, what jobs do is theirs.
+//! It owns the observed state of the nodes, the queue order and the clients that wait for jobs.
+//! None of this is durable or outlives the master term: after a restart the actor reads the state
+//! and asks the nodes again. Decisions are made elsewhere: `engine::query` fills tables,
+//! `engine::jobs::Scheduler` orders the queue, and each job has its own actor.
 
 pub(crate) mod archive;
 mod backup_rounds;
@@ -59,44 +59,44 @@ use crate::job::hosting::host_for;
 use crate::locks;
 use crate::locks::LockActor;
 
-/// What is to be done when a job has ended.
+/// Runs when a job has ended.
 type OnEnd = Box<dyn FnOnce(&mut ClusterActor, &JobRecord, &mut Context<ClusterActor>)>;
 
 pub(crate) struct ClusterActor {
     context: MasterContext,
     locks: LocalRef<LockActor>,
-    /// Shared with answers that are being made of it.
+    /// What the nodes have reported. Shared with the queries that are being computed.
     picture: Arc<Picture>,
-    /// Counts its changes, except for new measurements of nodes.
+    /// Counts changes of the observed state, except for new node measurements.
     n_reports: u64,
     questions: Questions,
-    /// Since when it has a picture.
+    /// When this actor started to collect reports.
     began: Instant,
-    /// Guests that may have changed, and whether that is being written.
+    /// Guests whose status may have changed and is not in the log yet.
     sightings: Sightings,
     writes_transitions: bool,
     watcher: Watcher,
     reconnecting: Reconnecting,
     health: Arc<health::Health>,
     scheduler: Scheduler,
-    /// The locks of jobs that wait for a running slot again.
+    /// Granted locks of jobs that wait to get a running slot again.
     grants: BTreeMap<JobId, (locks::Answer, LocksGranted)>,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     untold: BTreeSet<JobId>,
-    /// Jobs of which nobody was told when that was looked at last.
+    /// Jobs whose clients had not been told of them at the previous check.
     silent: BTreeSet<JobId>,
-    /// Which command each unfinished job is of.
+    /// The trace id of the command that submitted each unfinished job.
     traces: BTreeMap<JobId, TraceId>,
-    /// States that only the leader knows.
+    /// Job statuses that are not in the log.
     live: BTreeMap<JobId, JobStatus>,
     waits: BTreeMap<JobId, WaitReason>,
     waiters: Waiters,
     on_end: BTreeMap<JobId, Vec<OnEnd>>,
-    /// Where the level was when the holders of the log were last asked.
+    /// The level status at the last poll of the Raft members.
     level: LevelStanding,
-    /// The state that somebody is fetching.
+    /// The state export that a client is downloading.
     export: Option<export::Export>,
-    /// Join tokens, by hash of their secret, whose job is on its way into the log.
+    /// Secret hashes of the join tokens whose job is being committed.
     joining: BTreeSet<String>,
 }
 
@@ -131,19 +131,19 @@ impl ClusterActor {
         }
     }
 
-    /// A job's state changed in a way that the log does not have.
+    /// Records a job status that is not stored in the log.
     pub(crate) fn job_is(&mut self, job: JobId, status: JobStatus) {
         self.live.insert(job, status);
         self.answer_waiters(job);
     }
 
-    /// A job waits for a lock: another one may have its slot.
+    /// Frees the running slot of a job that waits for a lock.
     pub(crate) fn job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
         self.scheduler.blocked(job);
         self.begin_jobs(ctx);
     }
 
-    /// Its locks are granted. It hears that when it has a slot.
+    /// Records that a blocked job has its locks. The job is told when it gets a running slot.
     pub(crate) fn job_unblocked(
         &mut self,
         job: JobId,
@@ -156,7 +156,7 @@ impl ClusterActor {
         self.begin_jobs(ctx);
     }
 
-    /// What a job waits for; `None` when it goes on.
+    /// Records what a job waits for; `None` means that it continues.
     pub(crate) fn job_waits(&mut self, job: JobId, what: Option<WaitReason>) {
         match what {
             Some(what) => self.waits.insert(job, what),
@@ -164,12 +164,12 @@ impl ClusterActor {
         };
     }
 
-    /// The log has something new of a job.
+    /// Notifies the waiting clients after a job has committed a log entry.
     pub(crate) fn job_moved(&mut self, job: JobId, _ctx: &mut Context<Self>) {
         self.answer_waiters(job);
     }
 
-    /// A job has ended: its place in the queue is free.
+    /// Frees the running slot of a finished job, queues its follow-ups and notifies clients.
     pub(crate) fn job_ended(&mut self, job: JobId, ctx: &mut Context<Self>) {
         self.live.remove(&job);
         self.traces.remove(&job);
@@ -195,7 +195,7 @@ impl ClusterActor {
         self.begin_jobs(ctx);
     }
 
-    /// Begins as many queued jobs as may run.
+    /// Starts or resumes as many jobs as there are free running slots.
     pub(crate) fn begin_jobs(&mut self, ctx: &mut Context<Self>) {
         fault_injection::maybe_panic("begin jobs");
         let state = self.context.state();
@@ -217,7 +217,7 @@ impl ClusterActor {
         let host = self.context.state().jobs.get(&job).and_then(|job| host_for(&context, job));
         let trace = self.traces.get(&job).copied();
         let placed_before = Arc::default();
-        // Beside the cluster and lock actors: a hop between threads costs more than a message.
+        // Same thread as the cluster and lock actors: a thread hop costs more than a message.
         let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let spawned = ctx.system().spawn(job_path(job), options, move || {
             JobActor::new(
@@ -237,7 +237,7 @@ impl ClusterActor {
         self.on_end.entry(job).or_default().push(then);
     }
 
-    /// How many are told when a job ends.
+    /// The number of callbacks that wait for the end of a job.
     fn n_waiting_for(&self, job: JobId) -> usize {
         self.on_end.get(&job).map_or(0, Vec::len)
     }
@@ -247,7 +247,7 @@ impl ClusterActor {
     }
 }
 
-/// The commands of the unfinished jobs, from the requests that the log remembers.
+/// Recovers the trace ids of unfinished jobs from the request ids in the state.
 fn traces_of(state: &ClusterState) -> BTreeMap<JobId, TraceId> {
     let jobs = state.requests.iter().flat_map(|(request, jobs)| {
         let unfinished = jobs.iter().filter(|job| state.unfinished.contains(*job));

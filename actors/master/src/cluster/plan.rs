@@ -1,4 +1,4 @@
-//! Saying what a job would do: its locks, nodes, steps and changes, and nothing else (`--plan`).
+//! Computes the locks, nodes, steps and changes of a job without running it (`--plan`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +25,15 @@ use super::submit::{check, complete_names};
 use crate::context::MasterContext;
 use crate::job::{gather_also, gather_facts};
 
-/// Most stages in which an opcode asks for locks. The longest has three; a unit that never names
-/// the last one is a bug.
+/// Maximum number of stages in which an opcode acquires locks. The longest has three; a logical
+/// unit that never reaches its last stage has a bug.
 const STAGES_MAX: u32 = 16;
 
-/// Most opcodes that are planned at once. More is more than people read, and takes others their
-/// turn.
+/// Maximum number of opcodes in a plan. A longer plan is unreadable and delays other queries.
 const OPS_MAX: usize = 100;
 
-/// Most steps in a plan. A hundred opcodes have some thousand; higher makes answers of megabytes.
+/// Maximum number of steps in a plan. A hundred opcodes have a few thousand; a higher value allows
+/// replies of several megabytes.
 const PLANNED_STEPS_MAX: usize = 10_000;
 
 impl Handler<PlanJob> for ClusterActor {
@@ -76,7 +76,7 @@ struct Planner<'a> {
     turn: Turn<'a>,
     until: Instant,
     may_submit: bool,
-    /// What nodes may be asked about by whoever may not submit.
+    /// The current configuration. A read-only client may query nodes only about what it contains.
     now: Snapshot,
 }
 
@@ -105,7 +105,7 @@ impl Planner<'_> {
         Ok(JobPlan { revision: self.now.revision, ops })
     }
 
-    /// What an opcode would do, and the configuration after it.
+    /// Returns the plan of one opcode and the configuration after it.
     async fn plan_op(
         &self,
         op: Arc<OpCode>,
@@ -131,7 +131,7 @@ impl Planner<'_> {
         self.compute(&op, &state, move |op, state| decide(op, state, &facts, locks)).await
     }
 
-    /// Asks the logical unit, beside the cluster actor.
+    /// Calls the logical unit on the query pool, so that the cluster actor is not blocked.
     async fn compute<T: Send + 'static>(
         &self,
         op: &Arc<OpCode>,
@@ -152,7 +152,7 @@ fn decide(
 ) -> Result<(OpPlan, ClusterState), Fault> {
     let record = gantry_ops::check(op, before, facts).map_err(as_prerequisite)?;
     let steps = gantry_ops::course(op, &record)?;
-    // Which scripts there are is asked of many; those that have some are in the steps.
+    // Many nodes are asked for their hook scripts; those that have any appear in the steps.
     let matters = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
     let asked = facts.answers.iter().filter(|(_, query, _)| matters(query));
     let asked = asked.map(|(node, _, _)| *node);
@@ -189,7 +189,8 @@ fn decide(
 
 type Queries = Vec<(NodeUuid, FactQuery)>;
 
-/// Answers the questions of which something would stay behind on a node; the others are left.
+/// Answers the queries that would leave something behind on a node with placeholders. Returns these
+/// answers and the remaining queries.
 fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Queries) {
     let (sockets, others): (Queries, Queries) =
         queries.into_iter().partition(|(_, query)| *query == FactQuery::DelaySocket);
@@ -198,8 +199,8 @@ fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Querie
     (sockets.into_iter().map(answer).collect(), others)
 }
 
-/// Without the right to submit, nodes are asked only about what is in the configuration `now`:
-/// otherwise a reader would decide what they run, open and look for.
+/// A client that may not submit jobs can query nodes only about the `current` configuration.
+/// Otherwise it could choose which programs the nodes run and which files they open.
 fn check_queries(queries: &Queries, now: &ClusterState, may_submit: bool) -> Result<(), Fault> {
     let refused = queries.iter().find_map(|(_, query)| chosen(query, now));
     match refused.filter(|_| !may_submit) {
@@ -211,7 +212,7 @@ fn check_queries(queries: &Queries, now: &ClusterState, may_submit: bool) -> Res
     }
 }
 
-/// What a question contains that only the requester has said.
+/// Describes the part of a query that comes from the client and not from the configuration, if any.
 fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
     match query {
         FactQuery::Node

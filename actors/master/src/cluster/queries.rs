@@ -1,4 +1,4 @@
-//! Answering questions, from the state and the picture.
+//! Answers queries from the configuration and the observed state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ use super::archive::from_history;
 use crate::context::MasterContext;
 use crate::locks::LockActor;
 
-/// How long the lock actor and nodes may take to answer a question for people.
+/// Timeout for the lock actor and the nodes to answer a user's query.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Most archived jobs in one list, the newest. Each is read from a file and makes a row; lower
-/// hides what is still kept, higher makes an answer that does not fit a message.
+/// Maximum number of archived jobs in a list; the newest are shown. Each is read from a file. A
+/// lower value hides jobs that still exist; with a higher one the reply does not fit in a message.
 const ARCHIVED_LIST_MAX: usize = 5_000;
 
-/// Values up to which a question is answered at once. They take a millisecond, which is what
-/// handing the work to another thread and back may cost; higher keeps all others waiting.
+/// Queries with at most this many values are answered by the actor itself. They take a millisecond,
+/// about the cost of a round trip to another thread. A higher value delays all other messages.
 const QUICK_VALUES_MAX: usize = 2_000;
 
 impl Handler<QueryTable> for ClusterActor {
@@ -122,7 +122,7 @@ impl ClusterActor {
     }
 }
 
-/// Everything from which a table is filled.
+/// The data from which a table is filled.
 struct View {
     caveat: Option<String>,
     state: Snapshot,
@@ -136,7 +136,7 @@ struct View {
 }
 
 impl View {
-    /// With what others have to be asked for.
+    /// Adds the data that the cluster actor does not have: history, archived jobs and locks.
     async fn completed(
         mut self,
         context: &MasterContext,
@@ -181,7 +181,7 @@ impl View {
     }
 }
 
-/// With the settings, groups and master of an earlier configuration.
+/// Replaces the settings, groups and master with those of an earlier configuration.
 fn as_it_was(info: ClusterInfo, past: &ClusterState) -> ClusterInfo {
     let master = past.master.and_then(|master| past.nodes.get(&master));
     ClusterInfo {
@@ -262,7 +262,7 @@ impl Handler<QueryJobs> for ClusterActor {
                     Ok((current, status)) => as_it_is(&current, status),
                     Err(id) => from_history(&context, id).await?,
                 });
-                // Others have their turn between two jobs.
+                // Let other tasks run between two jobs.
                 tokio::task::yield_now().await;
             }
             Ok(jobs)
@@ -271,7 +271,7 @@ impl Handler<QueryJobs> for ClusterActor {
     }
 }
 
-/// A job with the state that only the leader knows.
+/// Returns a redacted copy of a job with its live status, which is not in the log.
 fn as_it_is(job: &JobRecord, status: JobStatus) -> JobRecord {
     let mut record = job.redacted();
     if let Some(op) = record.ops.iter_mut().find(|op| !op.status.is_final()) {
@@ -281,7 +281,7 @@ fn as_it_is(job: &JobRecord, status: JobStatus) -> JobRecord {
 }
 
 impl ClusterActor {
-    /// Answers with what `answer` computes from what `asking` brings, beside this actor.
+    /// Awaits `fetch`, runs `answer` on its result on the query pool, and sends the reply.
     fn answer_in_turn<F: Send + 'static, T: Send + 'static>(
         &self,
         (name, asking): (&'static str, impl Future<Output = Result<F, Fault>> + 'static),
@@ -304,7 +304,7 @@ impl ClusterActor {
                 Ok(found) => found,
                 Err(fault) => return reply.send(Err(fault)),
             };
-            // Sent from there: to encode a long list takes as long as to make it.
+            // Reply from the pool: encoding a long list takes as long as building it.
             let answer = move || reply.send(answer(found));
             if let Err(fault) = turn.compute(&context, (name, until), answer).await {
                 tracing::warn!(fault = fault.one_line(), "a query was not answered");
@@ -321,10 +321,10 @@ fn asked(message: &QueryTable) -> Asked<'_> {
     Asked { resource: *resource, fields, names, filter, from }
 }
 
-/// The field of jobs that only archived ones have: who asks for it wants to see them, as in Ganeti.
+/// As in Ganeti, a query that mentions this field includes archived jobs.
 const ARCHIVED: &str = "archived";
 
-/// Whether a list of jobs needs some from the history.
+/// Whether a job list needs archived jobs.
 fn wants_history(message: &QueryTable, state: &ClusterState) -> bool {
     let by_name = asked(message).rows_by_name();
     let names = by_name.as_deref().unwrap_or(&message.names);
@@ -334,8 +334,8 @@ fn wants_history(message: &QueryTable, state: &ClusterState) -> bool {
     }
 }
 
-/// The number of a job that is not in the state. What is no number is dealt with where the table is
-/// filled.
+/// Returns the id if `name` is the id of a job that is not in the state. Names that are not numbers
+/// are handled when the table is filled.
 fn is_elsewhere(name: &str, state: &ClusterState) -> Option<JobId> {
     name.parse().ok().filter(|id| !state.jobs.contains_key(id))
 }
@@ -345,7 +345,7 @@ fn wants_archived(message: &QueryTable) -> bool {
     message.archived || looks_at || message.fields.iter().any(|field| field == ARCHIVED)
 }
 
-/// Jobs from the history for a list: those that are named, or the newest if they are wanted.
+/// Reads the archived jobs for a list: the named ones, or else the newest if they are requested.
 async fn archived_jobs(
     context: &MasterContext,
     message: &QueryTable,
@@ -357,7 +357,7 @@ async fn archived_jobs(
         Some(TablePlace::After(_)) | None => 0,
     };
     let mut jobs = Vec::new();
-    // One more than the answer has: whether there is another is seen by looking for it.
+    // Read one more than the reply holds, to find out whether there is another page.
     for name in names.iter().skip(n_earlier).take(NAMED_ROWS_MAX + 1) {
         if let Some(id) = is_elsewhere(name, &context.state()) {
             match from_history(context, id).await {
@@ -404,14 +404,14 @@ impl Handler<QueryCluster> for ClusterActor {
     }
 }
 
-/// How long a new master expects the first report of a node. They try again after 5 s at the latest
-/// (`BACKOFF_MAX` of the feed). Lower takes nodes for dead that are about to report; higher keeps
-/// those waiting who want a whole picture of a cluster with dead nodes.
+/// How long a new master waits for a node's first report. Nodes retry after at most 5 s. A lower
+/// value treats nodes as dead that are about to report; a higher one delays complete results for a
+/// cluster with dead nodes.
 const FIRST_REPORT: Duration = Duration::from_secs(10);
 
-/// How long questions about nodes and guests wait after a change of master. Connected nodes report
-/// to the new master within some hundred milliseconds. Lower shows nodes as down that are not;
-/// higher delays answers.
+/// How long node and instance queries wait after a master failover. Connected nodes report to the
+/// new master within a few hundred milliseconds. A lower value shows healthy nodes as down; a
+/// higher one delays replies.
 const REPORTS_WAIT: Duration = Duration::from_secs(1);
 
 impl ClusterActor {
@@ -447,7 +447,7 @@ impl ClusterActor {
         })
     }
 
-    /// Names of the nodes that may still report for the first time.
+    /// Names of the nodes whose first report is still expected.
     fn unheard(&self, state: &ClusterState) -> Vec<String> {
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);

@@ -1,10 +1,9 @@
-//! Who has how much found out at the same time.
+//! Admission control and concurrency limits for expensive queries.
 //!
-//! Many may ask who may change nothing: readers, and nodes that are no master candidates. They must
-//! not be able to hold up the cluster. So whatever takes long is computed beside the cluster actor,
-//! on a pool of its own, from a state that does not change; those who only look have one thing
-//! computed at a time, all together, and take turns. Whoever may change the cluster waits in
-//! another queue.
+//! Read-only clients (users with read access, and nodes that are not master candidates) must not be
+//! able to stall the cluster. Expensive queries therefore run outside the cluster actor, on their
+//! own thread pool and against an immutable snapshot. All read-only clients share one computation
+//! at a time and take turns. Clients that may change the cluster have a separate queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,37 +18,37 @@ use uuid::Uuid;
 
 use crate::context::MasterContext;
 
-/// Questions of one asker that are being answered or wait for their turn. Lower refuses a script
-/// that starts many commands at once; with more, one user could take all places.
+/// Maximum number of running and waiting queries per client. A lower value breaks scripts that
+/// start many commands at once; with a higher one, a single user could fill the queue.
 const OF_ASKER_MAX: usize = 128;
 
-/// The same of all askers of one kind. Each is a task of the cluster actor, which takes no message
-/// when it has too many of them.
+/// Maximum number of running and waiting queries per queue. Each is a task of the cluster actor,
+/// which stops receiving messages when it has too many tasks.
 const OF_ALL_MAX: usize = 1_024;
 
 const _: () = assert!(2 * OF_ALL_MAX < gantry_runtime::TASKS_MAX);
 
-/// What one kind of askers has.
+/// The concurrency limits of one queue.
 struct Limits {
-    /// Questions of one asker at work; the others wait.
+    /// Running queries per client.
     of_asker: usize,
-    /// Plans at work. Each may have tens of megabytes, and waits for nodes.
+    /// Running plans. Each may use tens of megabytes and wait for nodes.
     plans: usize,
-    /// Computed at the same time. There are as many threads as all have together.
+    /// Concurrent computations. The pool has as many threads as both queues allow together.
     computed: usize,
 }
 
 const LOOKERS: Limits = Limits { of_asker: 1, plans: 4, computed: 1 };
 const OTHERS: Limits = Limits { of_asker: 16, plans: 16, computed: 2 };
 
-/// Who asks. A node that passes a question on is the asker of all that it passes on.
+/// The sender of a query. Forwarded queries count against the node that forwards them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Asker {
-    /// Something in this process.
+    /// A caller in this process.
     Here,
     /// A user of this machine.
     User(u32),
-    /// Whoever has this certificate.
+    /// The holder of a certificate.
     Holder(Uuid),
 }
 
@@ -65,13 +64,13 @@ impl Asker {
     }
 }
 
-/// All questions that take long.
+/// The queues for expensive queries.
 pub(super) struct Questions {
     lookers: Arc<Queue>,
     others: Arc<Queue>,
 }
 
-/// The questions of one kind of askers.
+/// The queries of one class of clients.
 struct Queue {
     limits: Limits,
     plans: Semaphore,
@@ -84,14 +83,14 @@ struct OfAsker {
     turn: Arc<Semaphore>,
 }
 
-/// A place in the queue; given back when dropped.
+/// A slot in a queue, released on drop.
 pub(super) struct Place {
     queue: Arc<Queue>,
     asker: Asker,
     turn: Arc<Semaphore>,
 }
 
-/// The right to be answered now.
+/// Permission for a query to run now.
 pub(super) struct Turn<'a> {
     queue: &'a Queue,
     _own: SemaphorePermit<'a>,
@@ -105,10 +104,10 @@ impl Default for Questions {
 }
 
 impl Questions {
-    /// A place for the question that comes with `delivery`.
+    /// Reserves a queue slot for the query in `delivery`.
     ///
     /// # Errors
-    /// When too many wait already. Whoever asks again later may be answered.
+    /// `NotStarted` if too many queries are waiting. The client may retry later.
     pub(super) fn admit(&self, delivery: &Delivery) -> Result<Place, Fault> {
         let queue = if is_looker(delivery) { &self.lookers } else { &self.others };
         queue.admit(Asker::of(delivery)).ok_or_else(|| {
@@ -118,7 +117,7 @@ impl Questions {
     }
 }
 
-/// Whether whoever asks may change nothing.
+/// Whether the sender has no right to change the cluster.
 pub(super) fn is_looker(delivery: &Delivery) -> bool {
     !delivery.role().may(SubmitJobs::ACCESS)
 }
@@ -159,12 +158,12 @@ impl Drop for Place {
 }
 
 impl Place {
-    /// Waits until the asker's earlier questions are answered.
+    /// Waits until the client may run another query.
     pub(super) async fn turn(&self) -> Turn<'_> {
         Turn { queue: &self.queue, _own: permit(&self.turn).await, _plan: None }
     }
 
-    /// The same for a plan.
+    /// Waits until the client may run another query and the queue may run another plan.
     pub(super) async fn plan(&self) -> Turn<'_> {
         let turn = self.turn().await;
         Turn { _plan: Some(permit(&self.queue.plans).await), ..turn }
@@ -172,8 +171,7 @@ impl Place {
 }
 
 impl Turn<'_> {
-    /// Computes something on the pool when it is this question's turn. Others have theirs between
-    /// two calls of this.
+    /// Runs `work` on the compute pool. Other queries get their turn between two calls.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         context: &MasterContext,

@@ -1,5 +1,5 @@
-//! Draining the queue, and job filters (rows Q27, Q44). These changes are not jobs, so they work
-//! while the queue holds everything back.
+//! Drains the job queue and changes job filters. These changes are not jobs, so they work even
+//! while the queue blocks all jobs.
 
 use gantry_engine::state::{ClusterState, Command};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
@@ -10,8 +10,8 @@ use gantry_wire::RequestId;
 
 use super::ClusterActor;
 
-/// Refuses a submission while the queue is drained. A repeated one gets its earlier answer. The
-/// cluster's own jobs, such as restarts of guests, do not pass here.
+/// Rejects a submission while the queue is drained. A retried submission gets its earlier reply.
+/// The cluster's own jobs, such as guest restarts, bypass this check.
 pub(super) fn check_open(state: &ClusterState, request: RequestId) -> Result<(), Fault> {
     let is_drained = state.cluster.as_ref().is_some_and(|cluster| cluster.settings.queue_drained);
     if is_drained && !state.requests.contains_key(&request) {

@@ -1,6 +1,6 @@
-//! Writes what nodes see of their replicas into the log.
+//! Records the replica states that nodes report in the log.
 //!
-//! This takes no lock and is no job: a guest's writes may be suspended until the answer.
+//! This takes no lock and is not a job, because a guest's writes may be suspended until the reply.
 
 use gantry_engine::state::{ClusterState, Command};
 use gantry_model::config::replicas::{Rejection, ReplicaStatus, ReplicaUpdate};
@@ -52,7 +52,7 @@ impl Handler<ReportReplicas> for ClusterActor {
     }
 }
 
-/// The verdict on one replica, and what must be in the log before the node hears it.
+/// Returns the verdict on one replica, and the delta that must be committed before the reply.
 fn judge(
     state: &ClusterState,
     report: &ReportReplicas,
@@ -75,7 +75,7 @@ fn judge(
         }
         Err(rejection) => (ReplicaVerdict::Refused(state.replica_fault(&set, rejection)), None),
         Ok(()) => {
-            // Even if it changes nothing: its entry invalidates older reports that are in flight.
+            // Commit even if nothing changes: the entry invalidates older in-flight reports.
             let is_permission = status.is_request && !status.is_in_sync();
             let update = ReplicaUpdate::Observe { node, status: *status, seen_after };
             let delta = ConfigDelta::Replicas { disk: status.disk, update };

@@ -1,4 +1,4 @@
-//! The picture: reports of nodes, their connections, their addresses.
+//! Maintains the observed state from node reports and connection events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::ClusterActor;
 
-/// How long the other holders of the log may take to confirm who leads: some round trips. Lower
-/// calls a cluster on a slow line headless; higher keeps whoever stands at a node of one waiting.
+/// Timeout for the other Raft members to confirm the leader, which takes a few round trips. A lower
+/// value makes a cluster on a slow link look leaderless; a higher one delays local commands.
 const CONFIRM_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl ClusterActor {
-    /// The picture, for a change that makes the tables which clients have cached out of date.
+    /// Borrows the observed state for a change that invalidates the tables cached by clients.
     pub(super) fn repaint(&mut self) -> &mut gantry_engine::query::Picture {
         self.n_reports += 1;
         Arc::make_mut(&mut self.picture)
@@ -125,7 +125,7 @@ impl Handler<ConfirmMaster> for ClusterActor {
     }
 }
 
-/// Another node could pass on a report in its own name that is not its own.
+/// Rejects forwarded reports, which would arrive under the identity of the forwarding node.
 pub(super) fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
     if !ctx.delivery().passed_on {
         return Ok(());
@@ -136,7 +136,7 @@ pub(super) fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
 }
 
 impl ClusterActor {
-    /// Whether a message comes from the node that it is about, which is a member.
+    /// Whether the current message was sent by `node` and that node belongs to the cluster.
     pub(super) fn is_sent_by(&self, node: NodeUuid, ctx: &Context<Self>) -> bool {
         let is_its_own = match &ctx.delivery().from {
             Sender::Peer(peer) => peer.node == node.into(),
@@ -145,7 +145,7 @@ impl ClusterActor {
         is_its_own && self.is_member(node)
     }
 
-    /// Follows the connections of nodes: what a disconnected one has said is old.
+    /// Tracks node connections. The reports of a disconnected node are stale.
     pub(super) fn watch_nodes(&self, ctx: &mut Context<Self>) {
         let mut events = ctx.system().watch_nodes();
         let absences = self.context.absences.clone();
@@ -179,7 +179,7 @@ impl ClusterActor {
         );
     }
 
-    /// Tells the link where the nodes of the configuration are.
+    /// Gives the link the addresses of all configured nodes, and makes it forget removed nodes.
     pub(super) fn learn_addresses(&mut self, ctx: &mut Context<Self>) {
         let Some(link) = ctx.system().link() else { return };
         let state = self.context.state();

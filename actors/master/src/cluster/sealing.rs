@@ -1,5 +1,6 @@
-//! Secret parameters of jobs (row Q13): taken out of the opcodes and sealed before anything is
-//! written down. In the log they are secrets of the cluster until their job ends.
+//! Seals the secret parameters of a job before it is written to the log.
+//!
+//! They are removed from the opcodes and stored as cluster secrets until the job ends.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use gantry_wire::RequestId;
 use crate::context::MasterContext;
 use crate::keys::data_key::seal_private;
 
-/// Who submits gives values, not names of what the log has sealed: these could be another's.
+/// A submitter must give values. The name of a sealed secret could refer to another user's secret.
 pub(super) fn check_given(job: &NewJob) -> Result<(), Fault> {
     match job.ops.iter().find_map(|op| op.op.secret()) {
         Some(name) => {
@@ -24,7 +25,7 @@ pub(super) fn check_given(job: &NewJob) -> Result<(), Fault> {
     }
 }
 
-/// Seals what the opcodes of a submission keep from sight, and leaves only names in them.
+/// Seals the private and secret parameters of a submission. Secret ones are replaced by names.
 pub(super) async fn seal(
     context: &MasterContext,
     request: RequestId,

@@ -1,8 +1,8 @@
-//! Submitting jobs (rows Q24, Q27, Q50).
+//! Job submission.
 //!
-//! A leader that has lost its quorum may commit a submission much later, when the client has given
-//! up. Such a job must not start. So a second entry acknowledges each job. Only after it does the
-//! client get the job's number, and does the job start.
+//! A leader that has lost its quorum may commit a submission much later, after the client has given
+//! up. Such a job must not start, so a second log entry acknowledges each job. Only then does the
+//! client get the job id and the job start.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,9 @@ use super::sealing::{check_given, seal};
 use crate::context::MasterContext;
 use crate::job::expected::check_expected;
 
-/// How long a job that nobody was told of may still be asked for: longer than a client repeats its
-/// submission. Lower ends the job of a client that is about to ask again, higher lets one begin
-/// that its user has given up.
+/// How long a client can still claim a job whose submission was not answered. This is longer than
+/// a client retries. A lower value ends jobs that are about to be claimed; a higher one starts jobs
+/// that their users have given up on.
 const UNANSWERED_MAX: Duration = Duration::from_secs(120);
 
 type Answer = Reply<Result<Vec<Result<JobId, Fault>>, Fault>>;
@@ -63,7 +63,7 @@ impl Handler<SubmitJobs> for ClusterActor {
 }
 
 impl ClusterActor {
-    /// Submits jobs that have been checked; `then` hears their ids when they are acknowledged.
+    /// Submits validated jobs and calls `then` with their ids once they are acknowledged.
     pub(super) fn submit(
         &mut self,
         request: RequestId,
@@ -103,15 +103,15 @@ impl ClusterActor {
                 actor.untold.retain(|job| !ids.contains(job));
                 actor.traces.extend(ids.iter().map(|id| (*id, TraceId::from(request))));
                 actor.enqueue(ids.iter().copied());
-                // The answer first: a client may already look at its job while it begins.
+                // Reply first, so that the client can already watch the job while it starts.
                 then(actor, Ok(ids), ctx);
                 actor.begin_jobs(ctx);
             });
         });
     }
 
-    /// Looks now and then, as long as this actor lives, for jobs that nobody has asked for in time,
-    /// and at what the queue should have.
+    /// Periodically ends the jobs that no client has claimed in time, and enqueues all other queued
+    /// jobs in case the scheduler has missed one.
     pub(super) fn expire_unanswered(&self, ctx: &mut Context<Self>) {
         ctx.after(UNANSWERED_MAX, |actor, ctx| {
             let state = actor.context.state();
@@ -122,7 +122,7 @@ impl ClusterActor {
             };
             let (silent, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
                 state.unfinished.iter().copied().partition(is_silent);
-            // Those of the last look, too. Times of submissions are no measure: clocks jump.
+            // Overdue jobs were also unanswered last time. Timestamps are no use: clocks jump.
             let overdue = silent.intersection(&actor.silent).copied();
             let (late, due) =
                 overdue.partition(|id| record(id).is_some_and(|job| job.acknowledged));
@@ -150,7 +150,8 @@ impl ClusterActor {
     }
 }
 
-/// Takes out dependencies on archived jobs that ended as required. The others make their jobs fail.
+/// Removes dependencies on archived jobs that ended as required. Any other dependency on an
+/// archived job makes the new job fail.
 async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
     let state = context.state();
     let is_archived = |dependency: &Dependency| {
@@ -172,8 +173,8 @@ async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
     }
 }
 
-/// Ends jobs that nobody was told of: those that were acknowledged when that was `late`, and those
-/// that never were. Gives those that have ended.
+/// Ends jobs whose clients never got an id: `late` ones were acknowledged after the client was told
+/// of a failure, `due` ones were never acknowledged. Returns the jobs that were ended.
 async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -> Vec<JobId> {
     let reign = context.reign;
     let mut ended = Vec::new();
@@ -192,8 +193,9 @@ async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -
     ended
 }
 
-/// Completes the names of objects (C208), so that the job means them whatever is made later. A name
-/// that is nothing's stays: an earlier job may make what it names. Creations get implied disks.
+/// Expands abbreviated node and instance names, so that objects created later cannot change their
+/// meaning. Unknown names are kept, because an earlier job may create them. Also adds the firmware
+/// disks that a new instance needs.
 pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(), Fault> {
     let known = |fault: Fault| match fault.code {
         FaultCode::UnknownEntity => Ok(()),
@@ -219,8 +221,8 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
     Ok(())
 }
 
-/// Jobs get their numbers without those that were refused, so dependencies that count jobs back
-/// (O94) must not count these. What depends on a refused one is refused as well.
+/// Rejected jobs get no id, so relative dependencies must not count them. A job that depends on a
+/// rejected job is rejected too.
 fn close_gaps(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
     for idx in 0..jobs.len() {
         let refused_before = |end: usize| checks[..end].iter().filter(|c| c.is_err()).count();
@@ -242,13 +244,13 @@ fn close_gaps(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
     }
 }
 
-/// An urgency that nobody may submit.
+/// The fault for a priority that clients may not use.
 pub(super) fn no_priority(priority: i8) -> Fault {
     let text = format!("priority {priority} is not one of -10, 0, 10");
     Fault::new(FaultCode::WrongInput, text)
 }
 
-/// What can be said of a job by the level of the state alone.
+/// Validates a job as far as the state level alone allows.
 pub(super) fn check(job: &NewJob, level: u32) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     if job.ops.is_empty() {

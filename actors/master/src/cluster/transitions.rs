@@ -1,4 +1,4 @@
-//! Transitions of guests: from the reports of nodes into the log, a window at a time.
+//! Writes guest status changes from node reports to the log in batches.
 
 use std::time::Duration;
 
@@ -8,13 +8,12 @@ use gantry_runtime::Context;
 
 use super::ClusterActor;
 
-/// How long sights of guests are collected before what has changed is written. Lower makes more
-/// entries while many guests start, and two of a guest that flaps within it; higher loses more of
-/// what was seen last when the leader dies.
+/// How long status changes are collected before they are written. A lower value creates more
+/// entries when many guests start or one flaps; a higher one loses more when the leader dies.
 const TRANSITION_WINDOW: Duration = Duration::from_millis(500);
 
 impl ClusterActor {
-    /// Sees to it that what was noted is written, one entry at a time.
+    /// Schedules a write of the collected changes. Only one entry is in flight at a time.
     pub(super) fn write_transitions_later(&mut self, ctx: &mut Context<Self>) {
         if self.sightings.is_empty() || self.writes_transitions {
             return;
@@ -48,7 +47,7 @@ impl ClusterActor {
     }
 }
 
-/// For the log: which guests have ended that should run.
+/// Logs a warning for each guest that has died.
 fn tell_deaths(state: &ClusterState, seen: &[GuestSeen]) {
     for guest in seen {
         let last = state.last_transition(guest.instance);

@@ -1,4 +1,4 @@
-//! Waiting for a change of a job (row Q37), without polling.
+//! Lets clients wait for a job to change, without polling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,12 +19,11 @@ use super::query_pool::is_looker;
 
 type Answer = Reply<Result<JobChange, Fault>>;
 
-/// Most waits at the same time. Each holds an answer of some 100 bytes; a client waits for one job
-/// at a time, so this is a thousand scripts with ten jobs each. Beyond, waits are answered at once
-/// and the client asks again.
+/// Maximum number of waiting clients. Each costs about 100 bytes, and the limit allows a thousand
+/// scripts with ten jobs each. Beyond it, requests are answered at once and the client retries.
 const WAITERS_MAX: usize = 10_000;
 
-/// The same of those who may change nothing: they leave places for the others.
+/// Maximum number of waiting read-only clients, which leaves capacity for the others.
 const LOOKERS_MAX: usize = WAITERS_MAX / 2;
 
 #[derive(Default)]
@@ -32,7 +31,7 @@ pub(super) struct Waiters {
     next: u64,
     n_lookers: usize,
     by_job: BTreeMap<JobId, BTreeMap<u64, Waiter>>,
-    /// When each gives up. One timer is enough for all: an actor with too many takes no messages.
+    /// When each wait expires. All share one timer: an actor with too many receives no messages.
     ends: BTreeSet<(Instant, JobId, u64)>,
     alarm: Option<(Instant, TimerHandle)>,
 }
@@ -58,7 +57,7 @@ impl Waiters {
         self.by_job.entry(job).or_default().insert(number, waiter);
     }
 
-    /// Takes those out who wait for a job and fulfil a condition.
+    /// Removes and returns the waiters of a job for which `is_due` is true.
     fn take(&mut self, job: JobId, is_due: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
         let Some(waiting) = self.by_job.remove(&job) else { return Vec::new() };
         let (due, rest): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -99,7 +98,7 @@ impl Handler<WaitJob> for ClusterActor {
             reply.send(Ok(self.change(record, log_after)));
             return;
         }
-        // Answered a little before the asker gives up, so that "nothing new" is an answer.
+        // Reply shortly before the client times out, so that it gets "no change" and not an error.
         let until = Instant::now() + Duration::from(wait).min(WAIT_MAX);
         self.waiters.add(job, Waiter { known, log_after, until, is_looker, answer: reply });
         self.set_alarm(ctx);
@@ -122,7 +121,7 @@ impl ClusterActor {
         self.waiters = waiters;
     }
 
-    /// Sees to it that whoever has waited long enough is told that there is nothing new.
+    /// Sets the timer for the earliest deadline, at which its waiter is told that nothing changed.
     fn set_alarm(&mut self, ctx: &mut Context<Self>) {
         let Some((first, ..)) = self.waiters.ends.first().copied() else { return };
         if self.waiters.alarm.as_ref().is_some_and(|(at, _)| *at <= first) {
@@ -145,7 +144,7 @@ impl ClusterActor {
                 return;
             }
             let due = self.waiters.take(job, |waiter| waiter.until <= now);
-            // Archived meanwhile: whoever asks again is told from the history.
+            // The job was archived meanwhile. A retry is answered from the archive.
             let Some(record) = state.jobs.get(&job) else { continue };
             for waiter in due {
                 let change = self.change(record, waiter.log_after);
@@ -154,7 +153,7 @@ impl ClusterActor {
         }
     }
 
-    /// The state of a job as it is now, durable or not.
+    /// The current status of a job, even if it is not in the log.
     pub(super) fn status_of(&self, record: &JobRecord) -> JobStatus {
         let durable = record.status();
         if durable.is_final() {
@@ -188,7 +187,7 @@ impl ClusterActor {
         }
     }
 
-    /// The node that is to do the job's present step, if that node has no connection.
+    /// The node that must run the job's current step, if it is disconnected.
     fn silent_node(&self, record: &JobRecord) -> Option<WaitReason> {
         let op = record.ops.iter().find(|op| op.exec.is_some() && op.end.is_none())?;
         let step = op.steps.last().filter(|step| step.result.is_none())?;
@@ -203,7 +202,7 @@ impl ClusterActor {
     }
 }
 
-/// The failure of an opcode, marked if it had not begun to act.
+/// The fault of an opcode, marked as a prerequisite failure if execution had not started.
 fn fault_of(op: &OpRecord) -> Option<Fault> {
     let fault = op.fault.clone()?;
     Some(Fault { prerequisite: op.exec.is_none(), ..fault })

@@ -1,8 +1,7 @@
-//! Starts instances again that should run and do not, and reconnects replicas, unless that is
-//! paused (rows S175, S176, V64).
+//! The watcher, which restarts instances that should be running and reconnects their replicas.
 //!
-//! A thin shell around [`Watcher`](gantry_engine::state::Watcher): it looks at the picture, and
-//! submits or says what follows.
+//! This is a thin shell around [`Watcher`](gantry_engine::state::Watcher): it passes in the
+//! observed state, then submits the resulting jobs and logs the errors. The watcher can be paused.
 
 use std::time::Duration;
 
@@ -17,14 +16,14 @@ use gantry_wire::RequestId;
 
 use super::ClusterActor;
 
-/// Time between two looks. Lower costs more with many instances, higher keeps them down for longer.
+/// A lower value costs more with many instances; a higher one leaves them down for longer.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Longest pause: a year. Longer is a mistake in the unit.
+/// The longest pause is a year. A longer one is probably given in the wrong unit.
 const PAUSE_MAX: Millis = Millis(366 * 24 * 3600 * 1000);
 
 impl ClusterActor {
-    /// Looks now and then, as long as this actor lives.
+    /// Checks the instances periodically while this actor runs.
     pub(super) fn watch_instances(&self, ctx: &mut Context<Self>) {
         ctx.after(LOOK_EVERY, |actor, ctx| {
             actor.start_what_is_down(ctx);

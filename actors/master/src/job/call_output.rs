@@ -1,4 +1,4 @@
-//! Copies into the job's log what a long call says while it runs: output and progress.
+//! Copies the output and progress of a long-running call into the job's log.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use super::{JobActor, gather_facts};
 
-/// The pause before a question, and whether all lines of the answer are kept or only the last one.
-/// Both keep the log of a script that talks for a day below a megabyte.
+/// Returns the delay before the next poll, and whether to keep all lines or only the last one.
+/// This keeps the log of a script that prints for a whole day below a megabyte.
 fn pace(n_answers: u32) -> (Duration, bool) {
     match n_answers {
         0..60 => (Duration::from_secs(2), true),
@@ -23,7 +23,7 @@ fn pace(n_answers: u32) -> (Duration, bool) {
 }
 
 impl JobActor {
-    /// The lines are committed before `call` ends, so that they precede those of its result.
+    /// Runs `call` and logs its output. All lines are committed before the result is returned.
     pub(super) fn with_remarks(
         &self,
         (node, instance, op_idx): (NodeUuid, InstanceUuid, u32),
@@ -45,7 +45,7 @@ impl JobActor {
             if lines.is_empty() {
                 return false;
             }
-            // If the job has lost its place, its next own commit finds out.
+            // If this placement is stale, the job's next commit detects that.
             side.commit(&context, placement, lines).await.is_ok()
         };
         Box::pin(async move {

@@ -1,16 +1,19 @@
-//! Whether what an opcode names is what was meant, where its id was given as well (O97).
+//! Checks the preconditions that a submitter has attached to an opcode, such as expected UUIDs.
 //!
-//! Asked when a job is submitted, and again under its locks: a name may mean another thing by then.
+//! They are checked at submission and again under the job's locks, because a name may refer to a
+//! different object by then.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{Expected, OpCommon};
 
-/// Compares names and ids.
+/// Checks all expectations of an opcode against the state.
 ///
 /// # Errors
-/// When there is nothing of that name, or it has another id.
+/// `UnknownEntity` if an object does not exist, `ResourceNotUnique` if it has another UUID,
+/// `ChangedMeanwhile` if it has another serial number, `WrongState` if the primary node is back in
+/// service, and `Forbidden` if the instance has left the user's scope.
 pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<(), Fault> {
     common.expected.iter().try_for_each(|expected| match expected {
         Expected::Instance { name, uuid } => {
@@ -55,7 +58,7 @@ fn is_allowed(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
     is_in_scope.then_some(()).ok_or_else(|| Fault::new(FaultCode::Forbidden, text))
 }
 
-/// In Ganeti's words.
+/// The error message is the same as in Ganeti.
 fn agree<Id: PartialEq + std::fmt::Display>(
     kind: &str,
     name: &impl std::fmt::Display,

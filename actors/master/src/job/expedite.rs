@@ -1,6 +1,7 @@
-//! What a job says to whoever stops a guest, past the order of locks and steps: that the guest is
-//! to be down sooner, or no longer. It only shortens a stop that is under way; every effect of the
-//! job itself still comes as a step, under its locks.
+//! Expedites or abandons a guest shutdown that is already in progress.
+//!
+//! These messages bypass the order of locks and steps. They can only shorten a running shutdown;
+//! every effect of the job itself is still a step under its locks.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,21 +17,21 @@ use tokio::time::Instant;
 
 use super::{JobActor, NODE_ANSWER};
 
-/// How long a job waits for its locks before it hurries who may have them. Locks that are free come
-/// sooner; higher delays a kill for nothing.
+/// How long a job waits for its locks before it expedites their holder. Free locks are granted
+/// sooner than this; a higher value needlessly delays a kill.
 const HURRY_FIRST: Duration = Duration::from_millis(50);
 
-/// Longest pause between two such words. The stop may begin long after the job began to wait, such
-/// as that of a failover; lower is a message more often for each waiting job.
+/// Maximum delay between two expedite messages. The shutdown may start long after the job began to
+/// wait, for example in a failover. A lower value sends more messages for each waiting job.
 const HURRY_MAX: Duration = Duration::from_secs(2);
 
-/// Pause before a node is told again that a guest is not waited for. The word may overtake the call
-/// that it is about; higher delays such a cancel, lower is load.
+/// Delay before a node is told again to stop waiting for a guest, since the message may overtake
+/// the call that it refers to. A higher value delays the cancellation; a lower one adds load.
 const GIVE_UP_AGAIN: Duration = Duration::from_millis(200);
 
 impl JobActor {
-    /// As long as it is awaited, guests that are being stopped get no more time than the present
-    /// opcode would give them: who wants one killed must not wait for who wants it asked.
+    /// While the future is polled, a running shutdown of the opcode's guest gets no more time than
+    /// this opcode would allow. A kill must not have to wait for a graceful shutdown.
     pub(super) fn hurry_others(&self) -> impl Future<Output = Infallible> + 'static {
         let system = self.context.system.clone();
         let stopped = self.machine.as_ref().and_then(|machine| {
@@ -65,7 +66,7 @@ impl JobActor {
         }
     }
 
-    /// Tells a node that this step waits no longer for its guest, until the call has ended.
+    /// Tells a node that this step no longer waits for its guest. Repeats until the call ends.
     pub(super) fn give_up_guest(
         &self,
         (step, node): (StepId, NodeUuid),

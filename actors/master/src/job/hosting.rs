@@ -1,15 +1,15 @@
-//! Jobs that other candidates carry out for the master (`job_placement`).
+//! Runs jobs on other master candidates (`job_placement`).
 //!
-//! The master decides where a job runs when it begins, and keeps its locks and its entries: the
-//! job's actor there (`JobActor`, at `/job/<id>`) asks the `/job-host` of another holder of the
-//! log to carry it out, and waits. That makes the same actor, at `/hosted-job/<id>/<attempt>`: it
-//! reads the state of its own node, calls nodes itself, and has the master's part acquire locks and
-//! commit. Every answer of the master names the revision that it rests on, and the host goes on
-//! only when it has applied that.
+//! The master chooses a job's host when the job starts, and keeps control of its locks and log
+//! entries. The master's `JobActor` (`/job/<id>`) becomes a proxy: it asks the `/job-host` of
+//! another Raft member to run the job, and waits. The host spawns its own `JobActor` at
+//! `/hosted-job/<id>/<attempt>`, which reads the local state, calls nodes directly, and asks the
+//! proxy to acquire locks and commit. Every reply of the master names the revision that it is based
+//! on, and the host continues only after it has applied that revision.
 //!
-//! Either part may end at any time. The master takes a job back when its host says so, or says
-//! nothing any more: another placement makes the present one void, as after a failure on the master
-//! itself. So nothing here has to be durable.
+//! Either actor may stop at any time. The master takes a job back when the host returns it or stops
+//! responding. A new placement then invalidates the old one, as after a failure on the master
+//! itself, so nothing here has to be durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,86 +37,85 @@ use crate::reconcilers::master_ip::Address;
 use crate::reconcilers::membership::{SILENT_FOR, membership};
 use crate::requests::Requests;
 
-/// How long a host may need to apply what the master already has. The entry is on its way when it
-/// is asked; a host that is further behind than this only delays its jobs.
+/// How long a host may take to apply a revision that the master already has. The entry is already
+/// in flight; a host that lags further behind would only delay its jobs.
 pub(crate) const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// Asks `/job-host` to carry a job out. Answered when that is over: the log has its end, or the
-/// master must see to it again.
+/// Asks `/job-host` to run a job. The reply comes when the job's end is committed, or when the
+/// master must take the job back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostJob {
     pub job: JobId,
-    /// Which placement of it.
+    /// The placement to run.
     pub attempt: JobAttempt,
-    /// The reign of the master.
+    /// The master term in which the job was placed.
     pub reign: ReignId,
     pub master: NodeUuid,
-    /// The state that has all this.
+    /// A revision that includes this placement.
     pub revision: Revision,
 }
 
-/// Tells `/job-host` that the log has something new of a job there, as [`JobTouched`] does on the
+/// Tells `/job-host` that the log has a change to a hosted job, as [`JobTouched`] does on the
 /// master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TouchHosted {
     pub job: JobId,
-    /// Which placement of it.
+    /// The placement to notify.
     pub attempt: JobAttempt,
-    /// The state that has it.
+    /// A revision that includes the change.
     pub revision: Revision,
 }
 
-/// Asks the master's part of a job to commit what has happened. Answered with the state that has
-/// it.
+/// Asks a job's proxy on the master to commit facts. The reply is a revision that includes them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitHosted {
     pub attempt: JobAttempt,
     pub facts: Vec<JobFact>,
 }
 
-/// Asks the master's part of a job for locks.
+/// Asks a job's proxy on the master to acquire locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireHosted {
     pub attempt: JobAttempt,
-    /// Urgency; lower is more urgent.
+    /// Lower values are more urgent.
     pub priority: i8,
-    /// What to hold, change or release, in the global order.
+    /// The locks to acquire, change or release, in the global lock order.
     pub changes: Vec<(LockName, LockChange)>,
 }
 
-/// The locks are granted.
+/// The reply to a granted [`AcquireHosted`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostedLocks {
-    /// Everything that the job holds now.
+    /// All locks that the job now holds.
     pub held: Vec<(LockName, LockMode)>,
-    /// A state with all that was done under them before.
+    /// A revision that includes everything that earlier holders did under these locks.
     pub revision: Revision,
 }
 
-/// Tells the master's part of a job what needs no answer.
+/// Sends an update to a job's proxy on the master. It needs no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TellHosted {
     pub attempt: JobAttempt,
     pub news: JobNews,
 }
 
-/// What a job tells the master's other actors.
+/// An update from a job to the master's cluster actor or lock actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobNews {
-    /// Its state, which the log does not have.
+    /// The job's live status, which is not in the log.
     Is(JobStatus),
-    /// What it waits for; `None` when it continues.
+    /// What the job waits for; `None` when it continues.
     Waits(Option<WaitReason>),
-    /// The locks that it waits for are urgent in another way.
+    /// The new priority of the job's pending lock request.
     Priority(i8),
-    /// It needs some of its locks no longer, or no longer alone. The commit is behind it.
+    /// The job releases or downgrades some locks. Its changes under them are committed.
     GiveUp(Vec<(LockName, LockChange)>),
-    /// It has no locks any more, and wants none. The commit is behind it.
+    /// The job releases all locks and withdraws its request. Its changes are committed.
     Release,
 }
 
-/// `message!(Type = "wire.name", Reply)`: between holders of the log only.
+/// `message!(Type = "wire.name", Reply)` declares a message that only Raft members may send.
 macro_rules! message {
     ($name:ident = $wire:literal, $reply:ty) => {
         impl Message for $name {
@@ -132,23 +131,23 @@ message!(CommitHosted = "job.commit-hosted", Result<Revision, Fault>);
 message!(AcquireHosted = "job.acquire-hosted", Result<HostedLocks, Fault>);
 message!(TellHosted = "job.tell-hosted", ());
 
-/// `/job-host`: on every holder of the log, who makes the actors of jobs for the master.
+/// The path of the actor that runs jobs for the master. Every Raft member has one.
 ///
 /// # Panics
-/// Never: the text is a path.
+/// Never, because the constant is a valid path.
 #[must_use]
 pub fn job_host_path() -> ActorPath {
     ActorPath::new("/job-host").expect("a constant that keeps the rules of paths")
 }
 
-/// One path for each placement: the next one may come here while the old one still ends.
+/// Each placement has its own path, because the next one may arrive while the old one is stopping.
 fn hosted_path((job, attempt): Placement) -> ActorPath {
     let path = format!("/hosted-job/{job}/{attempt}");
     ActorPath::new(&path).expect("two numbers keep the rules of paths")
 }
 
-/// The node that is to carry a job out, where that is not this master. The voters take turns, as
-/// far as they answer and could lead themselves.
+/// Chooses the node that runs a job; `None` means this master. Jobs are spread round-robin over the
+/// voters that respond and are eligible to lead.
 pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeUuid> {
     let state = context.state();
     let placement = state.cluster.as_ref()?.settings.job_placement;
@@ -168,10 +167,10 @@ pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeU
     voters.get(turn).copied().filter(|node| *node != this)
 }
 
-/// A placement of a job.
+/// Identifies one attempt to run a job.
 pub(crate) type Placement = (JobId, JobAttempt);
 
-/// `/job-host`. Owns who waits for the end of which job here.
+/// The `/job-host` actor. It holds the master's pending request for each job that runs here.
 pub(crate) struct JobHost {
     system: System,
     store: Store,
@@ -179,10 +178,10 @@ pub(crate) struct JobHost {
     running: BTreeMap<Placement, Reply<Result<(), Fault>>>,
 }
 
-/// Has this holder of the log carry jobs out for whoever leads.
+/// Spawns the actor that runs jobs on this Raft member for the current master.
 ///
 /// # Errors
-/// When the system shuts down.
+/// [`SpawnError`] if the actor system is shutting down.
 pub fn host_jobs(system: &System, store: &Store, config: &MasterConfig) -> Result<(), SpawnError> {
     let made = (system.clone(), store.clone(), config.clone());
     let make = move || {
@@ -197,7 +196,7 @@ fn control() -> SpawnOptions {
 }
 
 impl JobHost {
-    /// A job has ended, or must be seen to by the master again.
+    /// Tells the master that a job has ended, or that it must take the job back.
     pub(crate) fn over(&mut self, placement: Placement, end: Result<(), Fault>) {
         if let Some(reply) = self.running.remove(&placement) {
             reply.send(end);
@@ -227,7 +226,7 @@ impl Handler<HostJob> for JobHost {
             reign,
             config: self.config.clone(),
             data_keys: Arc::default(),
-            // Of no use here: what needs them stays on the master.
+            // Unused here: opcodes that need them run on the master.
             requests: Requests::default(),
             keyless: Arc::default(),
             address: Address::default(),
@@ -259,18 +258,18 @@ impl Handler<TouchHosted> for JobHost {
         ctx.spawn_then(applied, move |host, applied, _| {
             let path = hosted_path((job, attempt));
             let told = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
-            // It may have ended meanwhile. Else it finds the wish when it wants to go on.
+            // If this fails, the job has ended, or it sees the change before it continues.
             tracing::debug!(%job, ?applied, ?told, "notified a hosted job of a change");
             reply.send(());
         });
     }
 }
 
-/// What a job on a host knows of those that it works for.
+/// The master and the `/job-host` actor that a hosted job works for.
 #[derive(Clone)]
 pub(crate) struct Hosted {
     pub(crate) master: NodeUuid,
     pub(crate) host: LocalRef<JobHost>,
-    /// It begins when this is applied here.
+    /// The job starts once this revision is applied locally.
     pub(crate) revision: Revision,
 }

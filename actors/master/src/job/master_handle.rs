@@ -1,4 +1,4 @@
-//! The master's other actors, as a job sees them: beside it, or on another node.
+//! A job's handle to the master's cluster and lock actors, which may be on another node.
 
 use futures_util::future::LocalBoxFuture;
 use gantry_engine::state::{Command, JobEntry, JobFact};
@@ -17,36 +17,36 @@ use crate::job::hosting::{
 };
 use crate::locks::LockActor;
 
-/// What is held, or why it is not.
+/// The locks that a job holds, or the reason why its request was rejected.
 pub(super) type Granted = Result<Vec<(LockName, LockMode)>, Fault>;
 
-/// Where they are.
+/// How a job reaches the master's actors.
 #[derive(Clone)]
 pub(super) enum Side {
-    /// On this node.
+    /// The job runs on the master.
     Master { cluster: LocalRef<ClusterActor>, locks: LocalRef<LockActor> },
-    /// On another, for which the job is carried out here.
+    /// The job is hosted on this node for a remote master.
     Host(Hosted),
 }
 
-/// The master's part of a job.
+/// The job's proxy on the master.
 fn on_master<M: Message>(context: &MasterContext, hosted: &Hosted, job: JobId) -> ActorRef<M> {
     context.system.remote(hosted.master.into(), job_path(job))
 }
 
-/// Nobody here knows what became of it: the job is to be placed anew.
+/// The fault for an unknown outcome, after which the job must be placed again.
 fn lost(attempted: &str, error: &(dyn std::error::Error + 'static)) -> Fault {
     Fault::from_error(FaultCode::StaleToken, attempted, error)
 }
 
-/// The state here must have what the master's answer rests on.
+/// Waits until the local state has reached the revision that a reply of the master is based on.
 pub(super) async fn catch_up(context: &MasterContext, revision: Revision) -> Result<(), Fault> {
     let applied = context.store.wait_for(revision, CATCH_UP).await;
     applied.map(drop).map_err(|error| lost("follow the master", &error))
 }
 
 impl Side {
-    /// Tells them what needs no answer.
+    /// Sends an update that needs no reply.
     pub(super) fn tell(
         &self,
         context: &MasterContext,
@@ -72,8 +72,9 @@ impl Side {
         }
     }
 
-    /// Asks for locks, at once: what is held then, or a refusal. An error says that nobody knows:
-    /// the lock actor was made again meanwhile, or the job has given up.
+    /// Sends a lock request at once. The inner result is the grant or the rejection. The outer
+    /// error means that the outcome is unknown: the lock actor was restarted, or the job has
+    /// withdrawn the request.
     pub(super) fn acquire(
         &self,
         context: &MasterContext,
@@ -105,7 +106,7 @@ impl Side {
         })
     }
 
-    /// Commits what has happened, and tells who waits for the job.
+    /// Commits facts and notifies the clients that wait for the job.
     pub(super) fn commit(
         &self,
         context: &MasterContext,
@@ -124,7 +125,7 @@ impl Side {
                 })
             }
             Self::Host(hosted) => {
-                // The master's own patience, and the way there and back.
+                // The master's own timeout, plus time for the round trip.
                 let patience = COMMIT_DEADLINE + CATCH_UP;
                 let message = CommitHosted { attempt, facts };
                 let asked = on_master(&context, hosted, job).ask(message, patience);

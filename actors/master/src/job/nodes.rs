@@ -1,4 +1,4 @@
-//! What a job asks of nodes: facts, calls, and whether they are there.
+//! A job's requests to nodes: fact queries, calls and reachability checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,37 +18,37 @@ use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
 use crate::job::secrets;
 
-/// How long a node is waited for that is not connected, and down or given up. Lower would miss one
-/// that is just coming back over a slow line, higher makes all jobs wait that long for each that
-/// needs the node.
+/// How long to wait for a disconnected node that is down, offline or abandoned. A lower value
+/// misses a node that is reconnecting over a slow link; a higher one delays the whole queue for
+/// each job that needs the node.
 const GONE_ANSWER: Duration = Duration::from_secs(2);
 
-/// The same where so many nodes are asked that the job hardly needs each of them: to choose one, or
-/// for their hooks. Lower would overlook one that has just come back; higher delays everybody who
-/// waits for the locks of all nodes.
+/// Replaces [`GONE_ANSWER`] when a job queries many nodes and rarely needs all of them, as for
+/// allocation or hooks. A lower value misses a node that has just reconnected; a higher one delays
+/// every job that waits for the locks of all nodes.
 const GONE_ANSWER_OF_MANY: Duration = Duration::from_millis(200);
 
-/// So many.
+/// The number of queried nodes from which [`GONE_ANSWER_OF_MANY`] applies.
 const MANY: usize = 3;
 
-/// How long a connected node may take for facts. LVM needs tens of seconds on a node whose disks
-/// are saturated. Higher makes jobs keep their locks that long for a node whose storage hangs.
+/// Timeout for a connected node to return facts. LVM needs tens of seconds when the disks are
+/// saturated. A higher value makes jobs hold their locks longer when a node's storage hangs.
 const FACTS_TIME: Duration = Duration::from_secs(30);
 
-/// How often it is looked whether a node that is at work is marked offline by force. Lower looks
-/// through all jobs more often for each call, higher makes whoever does that wait.
+/// Interval at which a running call checks whether its node is being forced offline. Each check
+/// scans all jobs; a higher value delays the operator who forces the node offline.
 const FORCED_LOOK: Duration = Duration::from_secs(10);
 
-/// Pause before a daemon that is shutting down is asked again. A change of its role restarts it,
-/// which takes some tens of milliseconds.
+/// Delay before a request to a stopping daemon is retried. A role change restarts the daemon, which
+/// takes tens of milliseconds.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// When a job says which nodes it waits for. It must be before a command shows why a job waits;
-/// lower names nodes whose daemon is only restarting.
+/// Delay before a job reports which nodes it waits for. That must happen before a command shows the
+/// wait reason. A lower value names nodes whose daemon is merely restarting.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 impl JobActor {
-    /// Unless the timer is dropped before, tells those who watch the job which nodes it waits for.
+    /// Starts a timer that reports which nodes the job waits for. Dropping the handle cancels it.
     pub(super) fn name_silent_nodes_later(
         &self,
         queries: &[(NodeUuid, FactQuery)],
@@ -65,7 +65,7 @@ impl JobActor {
     }
 }
 
-/// Asks for what an opcode wants to know when it has these facts, as things are in `state`.
+/// Gathers the further facts that an opcode requests after it has seen `facts`.
 pub(crate) async fn gather_more(
     context: MasterContext,
     op: &OpCode,
@@ -79,7 +79,7 @@ pub(crate) async fn gather_more(
     facts
 }
 
-/// Adds the answers to these questions.
+/// Sends more queries and adds their answers to `facts`.
 pub(crate) async fn gather_also(
     context: MasterContext,
     more: Vec<(NodeUuid, FactQuery)>,
@@ -93,7 +93,7 @@ pub(crate) async fn gather_also(
     facts
 }
 
-/// Asks every node for all that is wanted of it.
+/// Sends the queries to their nodes concurrently, with one request per node.
 pub(crate) async fn gather_facts(
     context: MasterContext,
     queries: Vec<(NodeUuid, FactQuery)>,
@@ -118,7 +118,7 @@ pub(crate) async fn gather_facts(
             };
             let within = |time| asked.ask(GatherFacts { queries: opened.clone() }, time);
             let ask = || async {
-                // Each job that waits for a dead node would otherwise keep its locks for that long.
+                // Without the short timeout, every job would hold its locks for a dead node.
                 let patience = match (is_gone(context, node), is_silent(context, node)) {
                     (true, _) => gone,
                     (false, true) => NODE_ANSWER + work(&queries),
@@ -135,7 +135,7 @@ pub(crate) async fn gather_facts(
             if answer.as_ref().is_err_and(is_stopping) {
                 answer = past_restart(|| within(NODE_ANSWER + work(&queries))).await;
             }
-            // A node that has just started may end its first connections for a newer certificate.
+            // A node that has just started may close its first connections to switch certificates.
             let may_repeat =
                 !queries.contains(&FactQuery::DelaySocket) && began.elapsed() < FACTS_TIME;
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
@@ -159,7 +159,7 @@ fn is_stopping(error: &AskError) -> bool {
     matches!(error, AskError::NotDelivered(NotDelivered::Stopped(_)))
 }
 
-/// Asks until the daemon is no longer shutting down, at most [`NODE_ANSWER`].
+/// Retries while the daemon is shutting down, for at most [`NODE_ANSWER`].
 async fn past_restart<T, F>(ask: impl Fn() -> F) -> Result<T, AskError>
 where
     F: Future<Output = Result<T, AskError>>,
@@ -173,7 +173,7 @@ where
     ask().await
 }
 
-/// Ends when a node that has just lost its connection counts as down; never if it comes back.
+/// Completes when a recently disconnected node counts as down. Never completes if it reconnects.
 async fn goes_down(context: &MasterContext, node: NodeUuid) {
     let grace = context.absences.grace(node.into()).filter(|grace| !grace.is_zero());
     if let Some(grace) = grace.filter(|_| is_silent(context, node)) {
@@ -185,12 +185,12 @@ async fn goes_down(context: &MasterContext, node: NodeUuid) {
     std::future::pending::<()>().await;
 }
 
-/// Whether another node has no connection to this one.
+/// Whether `node` is another node and has no connection to this one.
 pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
     node != context.config.node && !context.is_connected(node.into())
 }
 
-/// How long the slowest of the answers may take, if it is of a kind that takes long.
+/// The extra time that the slowest query may need; zero unless one is of a slow kind.
 fn work(queries: &[FactQuery]) -> Duration {
     let work = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
@@ -204,10 +204,10 @@ fn work(queries: &[FactQuery]) -> Duration {
     queries.iter().map(work).max().unwrap_or_default()
 }
 
-/// Replaces the cluster key if the queries ask for a new authority. Anyone who stole the old
-/// authority has that key, and could otherwise read the new one from a later copy of the log.
+/// Rotates the cluster key if the queries ask for a new CA. Anyone who stole the old CA key also
+/// has the cluster key, and could otherwise read the new CA key from a later copy of the log.
 ///
-/// The error is the answer to the query.
+/// On failure, returns the facts that answer the query with the reason.
 pub(super) async fn rotate_key_for_authority(
     context: &MasterContext,
     queries: &[(NodeUuid, FactQuery)],
@@ -225,7 +225,7 @@ pub(super) async fn rotate_key_for_authority(
     Err(Facts { answers, ..gather_facts(context.clone(), Vec::new()).await })
 }
 
-/// Makes an authority; until a step stores it, nothing has happened.
+/// Creates a CA. This has no effect until a step stores it.
 async fn new_authority(context: &MasterContext) -> Fact {
     match context.keys("create a new authority", |keys, state| keys.new_authority(state)).await {
         Ok(made) => Fact::NewAuthority(Box::new(made)),
@@ -301,7 +301,7 @@ async fn send(
         trace: trace.map(|trace| TraceContext { trace, parent }),
         ..AskOptions::within(timeout)
     };
-    // Whether the node is there does not matter: one that is connected may keep silent for ever.
+    // Being connected proves nothing: a connected node may never answer.
     let unknown = |fault| match (is_off(&context, node), clock.now() >= until) {
         (true, _) => CallEnd::GivenUp(of_node(fault)),
         (false, true) => CallEnd::Late(of_node(fault)),
@@ -328,7 +328,7 @@ async fn send(
         Ok(Ok(outcome)) => CallEnd::Done(outcome),
         Ok(Err(fault)) => CallEnd::Failed(of_node(fault)),
         Err(error @ AskError::Unknown(_)) => unknown(Fault::from_ask(&error)),
-        // It certainly was not begun, but the node is there: sending again is right.
+        // The call certainly did not start, but the node is up, so it should be sent again.
         Err(AskError::NotDelivered(
             why @ (NotDelivered::MailboxFull(_) | NotDelivered::NoSuchActor(_)),
         )) => unknown(Fault::from_ask(&why.into())),
@@ -345,7 +345,7 @@ async fn is_back(context: &MasterContext, node: NodeUuid) -> bool {
     past_restart(|| asked.ask(GatherFacts { queries: Vec::new() }, NODE_ANSWER)).await.is_ok()
 }
 
-/// Ends when somebody marks the node offline by force.
+/// Completes when an operator forces the node offline.
 async fn forced_off(context: &MasterContext, node: NodeUuid) {
     loop {
         tokio::time::sleep(FORCED_LOOK).await;
@@ -355,7 +355,7 @@ async fn forced_off(context: &MasterContext, node: NodeUuid) {
     }
 }
 
-/// A text of a node, with names instead of ids. Paths keep theirs, or nobody could find the files.
+/// Replaces ids with names in a node's message. Paths are left alone, so that they stay usable.
 fn named(state: &ClusterState, text: &str) -> String {
     let word = |word: &str| {
         if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
@@ -380,14 +380,14 @@ pub(super) fn is_off(context: &MasterContext, node: NodeUuid) -> bool {
     context.state().is_given_up(node)
 }
 
-/// Whether a node is not connected, and there is no reason to wait for it.
+/// Whether a node is disconnected and not expected to return soon.
 fn is_gone(context: &MasterContext, node: NodeUuid) -> bool {
     let is_offline = || context.state().nodes.get(&node).is_some_and(|node| node.offline);
     is_silent(context, node)
         && (is_off(context, node) || is_offline() || context.absences.is_down(node.into()))
 }
 
-/// Waits until a node answers, at most [`NODE_ANSWER`].
+/// Waits until a node answers, for at most [`NODE_ANSWER`].
 async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let id: NodeId = node.into();
     if id == context.system.node() || context.is_connected(id) {
@@ -404,7 +404,7 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     }
 }
 
-/// One fact for each query.
+/// Converts a node's reply into exactly one fact for each query.
 fn facts_from(
     context: &MasterContext,
     queries: &[FactQuery],

@@ -1,4 +1,4 @@
-//! The master's part of a job that another node carries out: see [`crate::job::hosting`].
+//! The master's proxy for a job that runs on another node; see [`crate::job::hosting`].
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::job::hosting::{
     AcquireHosted, CommitHosted, HostJob, HostedLocks, TellHosted, TouchHosted, job_host_path,
 };
 
-/// How long another node may have a job. Then it is placed anew, which changes nothing for what it
-/// is doing; higher than the longest wait for locks.
+/// How long another node may run a job. The job is then placed again and resumes where it was. This
+/// is longer than the lock timeout.
 const AWAY_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 
 impl JobActor {
-    /// Has another node carry the job out, and sees to it again when that is over.
+    /// Asks `host` to run the job, and takes the job back when the host replies or fails.
     pub(super) fn send_away(
         &mut self,
         host: NodeUuid,
@@ -48,19 +48,19 @@ impl JobActor {
         });
     }
 
-    /// The log has something new of the job: its actor is to look.
+    /// Tells the host that the log has a change to the job.
     pub(super) fn touch_host(&self, host: NodeUuid) {
         let job = self.id;
         let attempt = self.attempt;
         let message = TouchHosted { job, attempt, revision: self.context.state().revision };
         let hosts = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
         if let Err(error) = hosts.tell(message) {
-            // It will come back then, and be looked at here.
+            // The job then returns to the master, which sees the change.
             tracing::debug!(%job, trace = self.shown(), %error, "could not notify the job's host");
         }
     }
 
-    /// Whether what another node says of the job still counts.
+    /// Whether `attempt` is the current placement and runs on another node.
     fn is_away(&self, attempt: JobAttempt) -> bool {
         self.host.is_some() && self.attempt == attempt && matches!(self.side, Side::Master { .. })
     }
@@ -70,19 +70,19 @@ impl JobActor {
         Fault::new(FaultCode::StaleToken, text)
     }
 
-    /// The job goes back to the master, which places it anew.
+    /// Returns the job to the master, which places it again.
     pub(super) fn give_back(&mut self, fault: Fault, ctx: &mut Context<Self>) {
         self.machine = None;
         self.tell_host(Err(fault));
         ctx.stop();
     }
 
-    /// Tells the asker, on a host, that this is over.
+    /// On a host, makes `/job-host` answer the master's request with `result`.
     pub(super) fn tell_host(&self, end: Result<(), Fault>) {
         let Side::Host(hosted) = &self.side else { return };
         let placement = self.placement();
         if let Err(error) = hosted.host.act(move |host, _| host.over(placement, end)) {
-            // Then the asker has been told that nobody knows.
+            // The master's request has then already failed with an unknown outcome.
             tracing::debug!(job = %self.id, trace = self.shown(), %error, "the host is gone");
         }
     }
@@ -121,7 +121,7 @@ impl Handler<AcquireHosted> for JobActor {
                 let revision = actor.context.state().revision;
                 reply.send(granted.map(|held| HostedLocks { held, revision }));
             }
-            // Unanswered, it is as unknown there as it is here.
+            // Dropping the reply tells the host that the outcome is unknown.
             Err(fault) => {
                 let trace = actor.shown();
                 let fault = fault.one_line();

@@ -1,4 +1,4 @@
-//! Opens sealed secrets at the last moment: for one message to a node, and never for the log.
+//! Unseals secrets just before they are sent to a node. Unsealed values never enter the log.
 
 use gantry_model::config::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
 use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
@@ -35,7 +35,7 @@ fn node_key(key: &RepositoryKey) -> SecretParams {
     PrivateParams::from_iter([(NODE_KEY.to_owned(), key.node_key())]).into()
 }
 
-/// With the operator's key, for another master.
+/// Unseals a repository for another cluster's master. The result includes the operator's key.
 pub(crate) async fn open_repository(
     context: &MasterContext,
     repository: &Repository,
@@ -70,7 +70,7 @@ pub(crate) async fn seal_repository(
     Ok(deltas)
 }
 
-/// Leaves what a node may know, and returns the operator's key.
+/// Unseals a repository and replaces the operator's key with the node key. Returns the former.
 async fn open_for_node(
     context: &MasterContext,
     repository: &mut Repository,
@@ -131,7 +131,7 @@ async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
     }
 }
 
-/// The questions as their node gets them.
+/// Returns copies of the queries with their secrets unsealed for the node.
 pub(crate) async fn open_queries(
     context: &MasterContext,
     queries: &[FactQuery],

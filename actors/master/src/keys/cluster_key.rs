@@ -1,7 +1,6 @@
-//! The cluster key on the leader: the secrets that the log carries, and another key for them.
+//! Bootstraps and rotates the cluster key, which seals the secrets in the log.
 //!
-//! Called at the beginning of a reign, and by whoever demotes a candidate. Deliberately absent: how
-//! secrets are sealed, which the daemon's [`CertificateSigner`](crate::CertificateSigner) knows.
+//! The sealing itself is done by the daemon's [`CertificateSigner`](crate::CertificateSigner).
 
 use gantry_link::identity::CLUSTER_KEY_BYTES;
 use gantry_model::errors::Fault;
@@ -10,8 +9,9 @@ use gantry_model::ids::KeyGeneration;
 use crate::context::MasterContext;
 use crate::keys::data_key::DataKeys;
 
-/// Brings into the log what is only in files of this node, then removes the files. A reign goes on
-/// without: it can do all but certify and use secrets.
+/// Moves keys that exist only in this node's files into the log, at the start of a master term.
+/// A failure is only logged: the master can do everything except issue certificates and use
+/// secrets.
 pub(crate) async fn found(context: &MasterContext) {
     if let Err(fault) = try_found(context).await {
         tracing::error!(
@@ -31,8 +31,8 @@ async fn try_found(context: &MasterContext) -> Result<(), Fault> {
     context.keys("remove keys that are in the log", |keys, state| keys.settled(state)).await
 }
 
-/// Another cluster key: every secret is sealed anew, and who has only the old key can open none.
-/// Called after a master candidate has left the Raft group, and before a new authority is sealed.
+/// Reseals every secret with a new cluster key, so that the old key can open none of them. Called
+/// after a master candidate has left the Raft group, and before a new CA key is sealed.
 pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fault> {
     let mut data_key = [0; CLUSTER_KEY_BYTES];
     context.system.platform().fill_random(&mut data_key);

@@ -1,8 +1,8 @@
 //! Envelope encryption of the secrets that are part of an instance or an opcode.
 //!
-//! There can be thousands of them, so they are sealed where they stand, with a data key. Only
-//! the data keys are sealed with the cluster key, and have to be encrypted again when that changes.
-//! Each change also adds a data key, so that the old cluster key opens no value that is set later.
+//! There can be thousands of them, so they are encrypted in place with a data key. Only the data
+//! keys are sealed with the cluster key and must be resealed when it is rotated. Each rotation also
+//! adds a data key, so that the old cluster key gives no access to values that are set later.
 
 use std::sync::{Arc, PoisonError};
 
@@ -30,7 +30,7 @@ pub(crate) struct DataKeys {
 }
 
 impl DataKeys {
-    /// Gives a new cluster its key.
+    /// Creates the first data key of a new cluster.
     pub(crate) async fn create_if_missing(context: &MasterContext) -> Result<(), Fault> {
         let name = SecretName::data_key();
         if context.state().secrets.contains_key(&name) {
@@ -63,7 +63,7 @@ impl DataKeys {
         Ok(extended)
     }
 
-    /// Fails on a node that lacks the cluster key.
+    /// Returns the cached keys, or unseals them. Fails on a node that lacks the cluster key.
     pub(crate) async fn of(context: &MasterContext) -> Result<Arc<Self>, Fault> {
         let generation = context.state().trust.key_generation;
         if let Some(cached) = Self::cached(context).filter(|keys| keys.generation == generation) {
@@ -136,7 +136,7 @@ fn cipher(key: &[u8; CLUSTER_KEY_BYTES]) -> ClusterKey {
     ClusterKey::new(blake3::derive_key("gantry private parameters", key))
 }
 
-/// Encrypts the plain values, except for the word that removes a parameter.
+/// Encrypts the plain values, except for the keyword that removes a parameter.
 pub(crate) async fn seal_private(
     context: &MasterContext,
     params: &mut PrivateParams,
@@ -154,7 +154,7 @@ pub(crate) async fn seal_private(
     Ok(())
 }
 
-/// Decrypts the values that are sealed. Without any, it needs no key.
+/// Decrypts the sealed values. Needs no key if there are none.
 pub(crate) async fn open_private(
     context: &MasterContext,
     params: &mut PrivateParams,

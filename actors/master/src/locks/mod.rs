@@ -1,8 +1,8 @@
-//! `/locks`: the lock actor, a thin shell around the lock table.
+//! The lock actor (`/locks`), a thin shell around the lock table.
 //!
-//! Owns the table of one reign. Job actors ask it; nobody else may. It never persists anything:
-//! what is held with effect is in the log, and a new leader restores it from there before it grants
-//! anything. When it fails, it is restored the same way, and jobs that waited ask again.
+//! It owns the table for one master term, and only job actors may request locks. It persists
+//! nothing: the locks that protect committed changes are in the log, and a new leader restores them
+//! before it grants any. If the actor fails, it is restored the same way and waiting jobs retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use crate::cluster::ClusterActor;
 use crate::context::MasterContext;
 use crate::lock_waits::LockWaits;
 
-/// The interval of the search for convoys, and for ended jobs whose release met a full mailbox.
-/// Each search visits all jobs that wait; a convoy lasts for up to two intervals.
+/// Interval of the scan for convoys, and for ended jobs whose release was lost to a full mailbox.
+/// Each scan visits all waiting jobs. A convoy lasts for up to two intervals.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) type Answer = Reply<Result<LocksGranted, Fault>>;
@@ -48,18 +48,17 @@ pub(crate) struct LockActor {
     table: LockTable,
     convoys: Convoys,
     waiting: BTreeMap<JobId, Request>,
-    /// Those of them that have given up their running slot.
+    /// The waiting jobs that have given up their running slot.
     blocked: BTreeSet<JobId>,
-    /// It has the slots. Each job names it, because it is made after this actor.
+    /// Manages the running slots. It is spawned after this actor, so each job sets this field.
     pub(crate) cluster: Option<LocalRef<ClusterActor>>,
     clock: Clock,
     waits: Arc<LockWaits>,
-    /// A look is due.
     is_looking: bool,
 }
 
 impl LockActor {
-    /// A table in which every unfinished job holds what the log says.
+    /// Creates the actor with the locks that the log records for unfinished jobs.
     pub(crate) fn restore(context: &MasterContext) -> Self {
         let clock = context.system.platform().clock();
         let waits = &context.config.lock_waits;
@@ -82,7 +81,7 @@ impl LockActor {
         actor
     }
 
-    /// A job is placed anew and holds what the log says.
+    /// Resets the locks of a newly placed job to those that the log records.
     pub(crate) fn restore_job(
         &mut self,
         job: JobId,
@@ -93,20 +92,20 @@ impl LockActor {
         self.tell(effects);
     }
 
-    /// A job needs some of its locks no longer, or no longer alone. Its commit is behind us.
+    /// Releases or downgrades some locks of a job. Its changes under them are committed.
     pub(crate) fn give_up(
         &mut self,
         job: JobId,
         attempt: JobAttempt,
         changes: Vec<(LockName, LockChange)>,
     ) {
-        // What is only released never waits, so the urgency means nothing.
+        // A release never waits, so the priority is irrelevant.
         let event = LockEvent::Acquire { job, attempt, priority: 0, changes };
         let effects = self.table.step(event);
         self.tell(effects);
     }
 
-    /// What a job waits for is urgent in another way (L63).
+    /// Changes the priority of a job's pending request.
     pub(crate) fn change_priority(&mut self, job: JobId, priority: i8) {
         if let Some(request) = self.waiting.get_mut(&job) {
             request.priority = priority;
@@ -138,7 +137,7 @@ impl LockActor {
         }
     }
 
-    /// As long as somebody waits, jobs that have ended are looked for.
+    /// Schedules periodic scans for ended jobs and convoys while any job is waiting.
     fn look_later(&mut self, ctx: &mut Context<Self>) {
         if self.waiting.is_empty() || std::mem::replace(&mut self.is_looking, true) {
             return;
@@ -151,7 +150,7 @@ impl LockActor {
         });
     }
 
-    /// Frees what jobs still have that have ended in the log.
+    /// Releases the locks of blocking jobs that have already ended according to the log.
     fn free_ended(&mut self) {
         let state = self.context.state();
         let in_the_way = self.waiting.keys().flat_map(|job| self.table.blockers(*job));
@@ -204,7 +203,7 @@ impl LockActor {
 }
 
 impl Drop for LockActor {
-    /// With the reign, or before it is made again.
+    /// Resets the gauges at the end of the master term, or before a restart.
     fn drop(&mut self) {
         self.waits.stand(0, 0);
     }
@@ -221,8 +220,8 @@ impl Actor for LockActor {
 impl Handler<AcquireLocks> for LockActor {
     fn handle(&mut self, message: AcquireLocks, reply: Answer, ctx: &mut Context<Self>) {
         let AcquireLocks { job, attempt, priority, changes } = message;
-        // The table forgets who has nothing: a late request of an actor that is gone would be
-        // granted, and nobody would ever give that up.
+        // The table forgets jobs without locks, so it would grant a late request from a stopped
+        // actor, and nothing would ever release those locks.
         if let Err(fault) = self.context.state().check_placement(job, attempt) {
             tracing::debug!(%job, %attempt, "a late request for locks");
             return reply.send(Err(fault));
@@ -231,7 +230,7 @@ impl Handler<AcquireLocks> for LockActor {
             self.convoys.priority(job, &submitter(&self.context.state(), job), priority);
         let request =
             Request { answer: reply, since: self.clock.now(), priority, effective_priority };
-        // The sender of an earlier one is gone: a job has one actor, which asks once.
+        // Any earlier request is from a stopped actor: a job has one request at a time.
         self.waiting.insert(job, request);
         let effects = self.table.step(LockEvent::Acquire {
             job,

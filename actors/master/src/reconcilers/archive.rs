@@ -13,20 +13,20 @@ use tokio::time::Instant;
 use super::Duty;
 use crate::context::MasterContext;
 
-/// How often old jobs are looked for: as often as Ganeti's watcher runs. Lower makes an entry for
-/// every few jobs, higher keeps them that much longer.
+/// Interval of automatic archiving, the same as that of Ganeti's watcher. A lower value creates a
+/// log entry for every few jobs; a higher one keeps old jobs in the state for longer.
 const ARCHIVE_EVERY: Duration = Duration::from_secs(300);
 
-/// Age from its end at which a job is archived by itself (row S228: 6 hours). Lower hides last
-/// night's jobs from lists, higher makes lists and snapshots longer.
+/// A job is archived this long after its end: 6 hours, as in Ganeti. A lower value hides last
+/// night's jobs from lists; a higher one makes lists and snapshots longer.
 const ARCHIVE_AFTER: Millis = Millis(6 * 3600 * 1000);
 
-/// Most jobs that one entry archives. Each is encoded while the entry is applied, some 20 µs; lower
-/// makes more entries, higher holds up those behind it.
+/// Maximum number of jobs that one log entry archives. Applying it takes about 20 µs per job. A
+/// lower value creates more entries; a higher one delays the entries behind it.
 pub(crate) const ARCHIVE_BATCH: usize = 500;
 
-/// How long one `autoarchive` goes on (row Q36); what is left is told. Lower leaves some of a full
-/// queue, higher lets its client wait.
+/// Time limit for one `autoarchive`, which reports how many jobs remain. A lower value does not
+/// finish a full queue; a higher one keeps the client waiting.
 const ARCHIVE_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct Archiver(pub(super) MasterContext);
@@ -64,7 +64,7 @@ pub(crate) async fn auto_archive(
     Ok(AutoArchived { archived, left })
 }
 
-/// Jobs that ended at least `age` ago, oldest first; without an age all that have ended.
+/// Returns the jobs that ended at least `age` ago, by id. `None` selects all finished jobs.
 fn due(state: &ClusterState, now: Timestamp, age: Option<Millis>) -> Vec<JobId> {
     let is_old = |end: Timestamp| age.is_none_or(|age| end.has_passed(age, now));
     let is_due = |job: &JobRecord| job.status().is_final() && job.end.is_some_and(is_old);

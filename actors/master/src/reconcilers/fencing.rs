@@ -1,9 +1,7 @@
-//! Looks at the nodes, and has the instances of dead machines go elsewhere where that is wanted
-//! (`auto_failover`).
+//! Detects dead nodes and fails over their instances, if `auto_failover` is enabled.
 //!
-//! One task for each reign, a thin shell around [`Fencing`]: it asks every node whether it is
-//! there, and submits or says what follows. It remembers how often nodes were silent and nothing
-//! else.
+//! This is a thin shell around [`Fencing`], with one task per master term. It pings every node,
+//! then submits the resulting jobs or logs errors. It only remembers how often nodes were silent.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,18 +17,17 @@ use gantry_wire::RequestId;
 use super::Duty;
 use crate::context::{COMMIT_DEADLINE, MasterContext};
 
-/// Time between two looks. How many of them without an answer mean something is
-/// [`gantry_engine::state::SILENT_LOOKS`].
+/// Interval between pings. A node counts as dead after it has missed
+/// [`gantry_engine::state::SILENT_LOOKS`] of them.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// How long a node may take to say that it is there. It has nothing to look up for that; higher
-/// would make a look overlap the next.
+/// A node answers a ping without doing any work. With a higher value, two rounds could overlap.
 const ANSWER: Duration = Duration::from_secs(5);
 
 pub(super) struct Keeper {
     context: MasterContext,
     fencing: Fencing,
-    /// What was found at the last look; said once.
+    /// The effects of the previous round, which are not repeated.
     said: Vec<FencingEffect>,
 }
 
@@ -50,7 +47,7 @@ impl Keeper {
         let state = self.context.state();
         let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);
         let answered = if wanted { self.ask().await } else { BTreeSet::new() };
-        // As it is after the answers.
+        // The state may have changed during the pings.
         let state = self.context.state();
         let effects = self.fencing.step(&state, &answered, self.context.now());
         for effect in effects.iter().filter(|effect| !self.said.contains(effect)) {
@@ -59,7 +56,7 @@ impl Keeper {
         self.said = effects;
     }
 
-    /// Who is there.
+    /// Returns the nodes that answer.
     async fn ask(&self) -> BTreeSet<NodeUuid> {
         let state = self.context.state();
         let asked = state.others_in_use().map(|node| {

@@ -1,10 +1,10 @@
-//! Who leads has the address of the master (rows P63, P81, O14, O15).
+//! Keeps the master IP on the current master.
 //!
-//! One task for each reign. It gives the address to the node that it runs on, for some seconds at a
-//! time, as long as this node leads for certain: a leader that is cut off takes it down when its
-//! lease ends, without being told. What is set of it is configuration; the task follows within a
-//! second, or at once when a job waits for that. Whatever fails is a warning, and is shown by
-//! `cluster info`. Deliberately absent: how a machine gets an address, which its node knows.
+//! One task per master term assigns the address to the local node for a few seconds at a time,
+//! while that node holds the leader lease. A partitioned leader therefore takes the address down by
+//! itself when its lease expires. The task follows configuration changes within a second, or at
+//! once if a job is waiting. Failures are logged as warnings and shown by `cluster info`. The node
+//! agent does the actual network setup.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -21,38 +21,37 @@ use super::Duty;
 use crate::context::MasterContext;
 use crate::requests::becomes;
 
-/// How often it is looked whether this node still leads for certain, while it has the address. Two
-/// nodes may have it for this long after a lease; lower wakes the master more often.
+/// Interval of the leader lease check. Two nodes may both have the address for this long after a
+/// lease expires. A lower value wakes the master more often.
 const LOOK_AT_LEASE: Duration = Duration::from_millis(100);
 
-/// How often it is looked whether there is an address to be had. Lower wakes the master for
-/// nothing; higher lets a change of the configuration wait, which jobs do not.
+/// Interval of the configuration check while there is no master IP. A lower value wakes the master
+/// needlessly; a higher one delays configuration changes that no job waits for.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How often the node is asked to keep the address. It takes it down ten seconds after the last
-/// time; lower runs `ip` more often, higher loses the address for one message that is late.
+/// Interval at which the address is renewed; the node takes it down after ten seconds without a
+/// renewal. A lower value runs `ip` more often; with a higher one, one late message loses it.
 const KEEP_EVERY: Duration = Duration::from_secs(3);
 
-/// Pause after a failure. Each attempt may run a script of the operator.
+/// Delay after a failure. Each attempt may run the operator's script.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// How long this node may take to put the address up or down: a script of the operator may take
-/// half a minute, and one that is to be replaced another.
+/// Timeout for bringing the address up or down. The operator's script may take 30 seconds, and
+/// removing a previous address another 30.
 const CHANGE: Duration = Duration::from_secs(70);
 
-/// How long the node that led before may take to say that it has let go. It is dead or cut off in
-/// most cases, and then loses the address by itself; nothing waits for its answer.
+/// Timeout for the former master to confirm the release. Usually it is dead or partitioned and
+/// loses the address by itself. Nothing waits for its reply.
 const FORMER: Duration = Duration::from_secs(5);
 
-/// How long the end of a reign waits for the address to be taken down. The node does it in any
-/// case; higher delays the end of a daemon, lower lets it end with the address up.
+/// How long the end of a master term waits for the release, which the node performs in any case. A
+/// higher value delays the daemon's shutdown; a lower one lets it exit with the address still up.
 const END: Duration = Duration::from_secs(5);
 
-/// How long a job waits until the address is as the configuration says.
+/// How long a job waits for the address to match the configuration.
 const FOLLOW: Duration = Duration::from_secs(75);
 
-/// What has become of the address in this reign. Shared by the task, which alone writes it, and
-/// those who ask.
+/// The shared status of the master IP in this master term. Only the reconciler changes it.
 #[derive(Clone, Default)]
 pub(crate) struct Address {
     now: Arc<Mutex<Standing>>,
@@ -61,17 +60,17 @@ pub(crate) struct Address {
 
 #[derive(Clone, Default)]
 struct Standing {
-    /// What the node has, and was asked for last.
+    /// The address that the node was last asked to hold.
     has: Option<Has>,
     trouble: Option<Fault>,
-    /// The configuration was followed up to here, or that failed.
+    /// The last revision that was reconciled, successfully or not.
     followed: Revision,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Has {
     address: MasterIp,
-    /// When it was asked to keep it, and whether that went well.
+    /// When the node was last asked to hold the address.
     asked: Instant,
     is_up: bool,
 }
@@ -85,7 +84,7 @@ impl Address {
         *self.now.lock().unwrap_or_else(PoisonError::into_inner) = standing;
     }
 
-    /// For people.
+    /// The status that `cluster info` shows.
     pub(crate) fn shown(&self) -> MasterIpStanding {
         let Standing { has, trouble, .. } = self.standing();
         let trouble = trouble.map(|fault| fault.one_line());
@@ -93,18 +92,18 @@ impl Address {
     }
 }
 
-/// What is to be done now.
+/// What the reconciler does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
-    /// The node gets the address, or keeps it.
+    /// Bring the address up, or renew it.
     Hold(MasterIp),
-    /// The node takes down what it has.
+    /// Take the address down.
     Release,
-    /// Nothing, for so long.
+    /// Do nothing for this long.
     Wait(Duration),
 }
 
-/// Decides. `leads` says that no other node can have been elected yet.
+/// Decides the next action. `has_lease` means that no other node can have been elected yet.
 fn next(wanted: Option<MasterIp>, has: Option<&Has>, leads: bool, now: Instant) -> Next {
     match (wanted.filter(|_| leads), has) {
         (Some(address), Some(has)) if has.address == address => {
@@ -126,7 +125,7 @@ fn wanted(state: &ClusterState, context: &MasterContext) -> Option<MasterIp> {
     cluster.settings.wanted_master_ip(context.reign)
 }
 
-/// Empty before there is one.
+/// The name of the cluster; empty before it is initialized.
 pub(crate) fn cluster_name(state: &ClusterState) -> String {
     state.cluster.as_ref().map(|cluster| cluster.name.to_string()).unwrap_or_default()
 }
@@ -159,7 +158,7 @@ impl Duty for Keeper {
         match step {
             Next::Hold(address) => hold(context, address, followed).await,
             Next::Release => release(context, followed, CHANGE).await,
-            // A job may want it followed at once.
+            // A waiting job can cut this short.
             Next::Wait(wait) => {
                 drop(tokio::time::timeout(wait, context.address.wanted.notified()).await);
             }
@@ -171,7 +170,7 @@ async fn hold(context: &MasterContext, address: MasterIp, followed: Revision) {
     let before = context.address.standing();
     let has = |is_up| Some(Has { address: address.clone(), asked: Instant::now(), is_up });
     if before.has.is_none() {
-        // Should this end here, whoever ends the reign takes down what may have come up.
+        // Record the attempt first, so that the address is released if the term ends right now.
         context.address.set(Standing { has: has(false), ..before.clone() });
     }
     let reign = context.reign;
@@ -188,14 +187,14 @@ async fn hold(context: &MasterContext, address: MasterIp, followed: Revision) {
 async fn release(context: &MasterContext, followed: Revision, within: Duration) {
     let before = context.address.standing();
     let released = ask_to_release(context, context.config.node, within).await;
-    // A newer master has been there already.
+    // `StaleToken` means that a newer master has already dealt with the address.
     let trouble = released.err().filter(|fault| fault.code != FaultCode::StaleToken);
     report("the master IP may still be up here", trouble.as_ref(), before.trouble.as_ref());
-    // The node goes on trying.
+    // After a failure, the node keeps retrying by itself.
     context.address.set(Standing { has: None, trouble, followed });
 }
 
-/// Says the same thing once.
+/// Logs a warning unless the error is the same as last time.
 fn report(what: &str, trouble: Option<&Fault>, before: Option<&Fault>) {
     if let Some(fault) = trouble.filter(|_| trouble != before) {
         tracing::warn!(fault = fault.one_line(), "{what}");
@@ -212,7 +211,7 @@ async fn ask_to_release(
     asked.ask(message, within).await.unwrap_or_else(|error| Err(Fault::from_ask(&error)))
 }
 
-/// The node that led before may have the address yet: its daemon may have died.
+/// Asks the former master to release the address, which it may still have if its daemon died.
 async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
     let Some(former) = former.filter(|node| *node != context.config.node) else { return };
     if let Err(fault) = ask_to_release(&context, former, FORMER).await {
@@ -227,7 +226,7 @@ async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
     }
 }
 
-/// The reign is over, and its task has ended: this node takes down what it has.
+/// Releases the address after the master term has ended and the reconciler has stopped.
 pub(crate) async fn end(context: &MasterContext) {
     let standing = context.address.standing();
     if standing.has.is_some() {
@@ -235,7 +234,7 @@ pub(crate) async fn end(context: &MasterContext) {
     }
 }
 
-/// Waits until the address is up, or is not, as the configuration says now.
+/// Waits until the address is up or down, as the current configuration requires.
 pub(crate) async fn await_master_ip(context: &MasterContext) -> Result<(), Fault> {
     let revision = context.state().revision;
     let is_followed = || {

@@ -1,11 +1,10 @@
-//! Who holds the log: the candidates of the configuration become holders, voters and, when they are
-//! candidates no more, neither (rows P30–P33).
+//! Keeps the Raft membership in line with the master candidates in the configuration.
 //!
-//! One task for each reign. It looks every second, asks the nodes what is not known of them, and
-//! does the next thing that [`ClusterState::next_holder_step`] names. Nothing of it is remembered
-//! elsewhere: the log's membership and the nodes' own word are all that the next leader needs. It
-//! also makes the leader known to nodes that do not hold the log. Deliberately absent: flags of
-//! nodes, which jobs change.
+//! Candidates become learners and then voters, and are removed when they are demoted. One task per
+//! master term checks every second, polls the nodes whose status is unknown, and executes the step
+//! that [`ClusterState::next_holder_step`] returns. It persists nothing: the next leader only needs
+//! the Raft membership and the nodes' replies. It also announces the master to nodes that are not
+//! Raft members. Node flags are changed by jobs, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -27,33 +26,33 @@ use super::Duty;
 use crate::context::{CertificateSigner, MasterContext};
 use crate::keys::cluster_key;
 
-/// How often it is looked whether something is to be done. A look without a change goes over the
-/// nodes in memory; higher and a new candidate is protected that much later.
+/// An idle round only scans the nodes in memory. A higher value delays the promotion of a new
+/// candidate.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a node may take to say how far it is. It writes some small files at most.
+/// Timeout for a node to report its role. At most, it has to write a few small files.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// How long a node that did not answer is left alone. Lower costs messages to nodes that are off,
-/// higher lets one that comes back follow the old leader for that long.
+/// Delay before a node that did not answer is asked again. A lower value wastes messages on dead
+/// nodes; a higher one lets a returning node follow the old leader for longer.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
-/// A holder that has not answered for so long is named. It answers ten times a second; lower names
-/// one that has a slow moment, higher leaves people in the dark.
+/// A Raft member counts as unresponsive after this long; it normally answers ten times a second. A
+/// lower value flags a member that is briefly slow; a higher one informs operators later.
 pub(crate) const SILENT_FOR: Duration = Duration::from_secs(3);
 
-/// How long one change of the membership may take: a log is sent, or a majority writes an entry.
+/// Timeout for one membership change, which transfers the log or needs a majority to commit.
 const CHANGE: Duration = Duration::from_secs(120);
 
-/// How long a voter may take to lead. An election takes a second at most.
+/// Timeout for a leadership transfer. An election takes at most a second.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
-/// How often a leader that is no candidate tries to hand over. Each attempt that fails costs the
-/// cluster the moment in which nobody may write.
+/// Delay between handover attempts of a leader that is no longer a candidate. Each failed attempt
+/// briefly blocks all writes.
 const HAND_OVER_AGAIN: Duration = Duration::from_secs(30);
 
-/// How often another cluster key is tried for. It fails where this node lacks the present one,
-/// until somebody brings that.
+/// Delay between attempts to rotate the cluster key. They fail while this node lacks the current
+/// key.
 const KEY_AGAIN: Duration = Duration::from_secs(30);
 
 pub(crate) fn membership(form: &MembershipForm) -> Membership {
@@ -65,14 +64,14 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
     }
 }
 
-/// Whether a node holds the log, also if this leader died now; nothing while that changes.
+/// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
 pub(crate) fn holds(context: &MasterContext, node: NodeUuid) -> Option<bool> {
     let has = |form: &MembershipForm| membership(form).has(&node);
     let committed = has(&context.store.committed_members());
     (has(&context.store.members()) == committed).then_some(committed)
 }
 
-/// Who holds the log, for people. Whoever is about to vote does not count yet.
+/// The Raft membership as users see it. A node that is becoming a voter still counts as a learner.
 pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders {
     let members = context.store.committed_members();
     let Membership { voters: all, mut learners, .. } = membership(&members);
@@ -96,7 +95,8 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
     LogHolders { silent, keyless: names(keyless), voters, learners }
 }
 
-/// This node does not follow whoever led before: after a recovery that may still think so.
+/// Installs the new master term on this node, so that it rejects the former master, which may still
+/// believe that it leads after a recovery.
 async fn install_here(context: &MasterContext) {
     let node = context.config.node;
     let install = InstallReign { reign: context.reign, steps: Vec::new() };
@@ -113,29 +113,29 @@ async fn install_here(context: &MasterContext) {
     }
 }
 
-/// What was asked of a node last.
+/// The last `FollowMaster` request to a node, and its outcome.
 struct Asked {
     at: Instant,
     hold: bool,
-    /// What it was told is its address.
+    /// The node's own address, as sent in the request.
     address: String,
-    /// What it was told of others.
+    /// The revocation list that was sent.
     distrust: Arc<Distrust>,
     said: Option<LogHeld>,
-    /// Whether it has answered with an error.
+    /// Whether the node replied with an error.
     has_failed: bool,
 }
 
 pub(super) struct Keeper {
     context: MasterContext,
     asked: BTreeMap<NodeUuid, Asked>,
-    /// When it was tried last.
+    /// When a handover was last attempted.
     handed_over: Option<Instant>,
-    /// When another cluster key was tried for last.
+    /// When a key rotation was last attempted.
     keyed: Option<Instant>,
     /// Whether this node has the cluster key of that generation.
     own_key: Option<(KeyGeneration, bool)>,
-    /// What nodes are told of others.
+    /// The current revocation list, which is sent to all nodes.
     distrust: Arc<Distrust>,
 }
 
@@ -163,7 +163,7 @@ impl Keeper {
         }
     }
 
-    /// Asks what must be known, and does the next thing; whether there was one.
+    /// Polls the nodes and executes the next step. Returns whether to continue without a delay.
     async fn look(&mut self) -> bool {
         let state = self.context.state();
         if state.divergence().is_some() || state.has_ended() {
@@ -210,7 +210,7 @@ impl Keeper {
             Err(fault) => {
                 let fault = fault.one_line();
                 tracing::warn!(?step, fault, "could not change which nodes hold the log");
-                // One of them may have died since it was asked: then others are to vote.
+                // One of the new voters may have died since its reply, so poll them all again.
                 if let HolderStep::Vote(voters) = &step {
                     self.asked.retain(|node, _| !voters.contains(node));
                 }
@@ -219,7 +219,7 @@ impl Keeper {
         }
     }
 
-    /// Notes which candidates lack the cluster key: as the master they could open no secret.
+    /// Records which candidates lack the cluster key. As the master, they could not unseal secrets.
     async fn look_for_keys(&mut self, state: &ClusterState) {
         let present = state.trust.key_generation;
         let has_own = match self.own_key {
@@ -243,7 +243,7 @@ impl Keeper {
         *self.context.keyless.lock().unwrap_or_else(PoisonError::into_inner) = keyless;
     }
 
-    /// Tells nodes that were removed while they were off, as soon as they are connected again.
+    /// Tells nodes that were removed while they were down to leave, once they reconnect.
     fn dismiss(&self, state: &ClusterState) {
         let Some(link) = self.context.system.link() else { return };
         for peer in link.peers() {
@@ -253,13 +253,13 @@ impl Keeper {
                 && state.trust.revoked.contains_key(&node.into());
             if was_removed {
                 let there = self.context.system.remote::<Depart>(peer.node, node_path(node));
-                // Sent again at every look until the node has left.
+                // Sent again in every round until the node has left.
                 drop(there.tell(Depart { reign: self.context.reign }));
             }
         }
     }
 
-    /// Asks the nodes of which something is not known, all at once.
+    /// Concurrently sends `FollowMaster` to all nodes whose status is unknown or outdated.
     async fn ask(&mut self, state: &ClusterState, members: &Membership) {
         let leader = self.context.config.node;
         let requests = self.context.requests.all();
@@ -267,18 +267,18 @@ impl Keeper {
         self.asked.retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
         let Some(master) = state.nodes.get(&leader) else { return };
         let distrust = state.distrust();
-        // One value for all nodes, so that it is compared once and not for each of them.
+        // All nodes share one `Arc`, so the list is compared once and not for each node.
         if *self.distrust != distrust {
             self.distrust = Arc::new(distrust);
         }
         let distrust = Arc::clone(&self.distrust);
         let mut asking = FuturesUnordered::new();
-        // Who is about to leave puts everything away with that.
+        // A node that is leaving the cluster discards its state anyway.
         let is_asked = |node: &&Arc<Node>| {
             node.uuid != leader && !node.offline && !requests.leaving.contains(&node.uuid)
         };
         for node in state.nodes.values().filter(is_asked) {
-            // Whoever is in the membership must not be told to put the log away.
+            // A current Raft member must not be told to discard the log.
             let hold = wanted.contains(&node.uuid) || members.has(&node.uuid);
             let is_told = self
                 .asked
@@ -302,7 +302,7 @@ impl Keeper {
             asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
         }
         self.publish_roles();
-        // Each answer counts at once: a job may wait for one node while another is down.
+        // Publish each reply at once: a job may wait for one node while another is down.
         while let Some((node, hold, address, answer)) = asking.next().await {
             let has_failed = matches!(
                 answer,
@@ -338,8 +338,8 @@ impl Keeper {
                 None
             }
             Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
-                // It does not take this node for a candidate: one of the two may be from before
-                // a recovery.
+                // The node does not regard this node as a candidate, so one of the two may have
+                // missed a recovery.
                 self.context.store.compare_lineage(node).await;
                 None
             }
@@ -347,7 +347,7 @@ impl Keeper {
         }
     }
 
-    /// Whether nothing new can be learned from it now.
+    /// Whether polling the node again now would yield nothing new.
     fn is_known(
         &self,
         node: &Node,
@@ -369,8 +369,8 @@ impl Keeper {
         (settled && asked.said.is_some()) || asked.at.elapsed() < self.patience(node, asked)
     }
 
-    /// A node that is connected is on its way, even if its restart has cost an answer. One that is
-    /// not is probably off.
+    /// A connected node is polled again soon, even if its restart lost a reply. A disconnected one
+    /// is probably powered off.
     fn patience(&self, node: &Node, asked: &Asked) -> Duration {
         let link = self.context.system.link();
         let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));
@@ -394,7 +394,7 @@ impl Keeper {
             HolderStep::Remove(node) => {
                 store.remove_learner(*node, CHANGE).await.map_err(failed)?;
                 tracing::info!(%node, "a node no longer holds the log");
-                // It has the old key for as long as it likes.
+                // The removed node still has the old key.
                 cluster_key::rotate(&self.context).await?;
             }
             HolderStep::HandOver(node) => {

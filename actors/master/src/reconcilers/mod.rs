@@ -1,7 +1,7 @@
-//! The master's background work. A duty is one file and one line in [`start_all`].
+//! The master's background tasks. Each reconciler has one file and one line in [`start_all`].
 //!
-//! Work that needs the reports of nodes or the job queue is not here: the cluster actor owns these,
-//! so such work is a timer of that actor.
+//! Work that needs node reports or the job queue runs on a timer of the cluster actor instead,
+//! because that actor owns them.
 
 pub(crate) mod archive;
 mod fencing;
@@ -21,12 +21,12 @@ trait Duty: Send + 'static {
         async {}
     }
 
-    /// One round, including the wait for it. It is dropped wherever it is when the reign ends, so
-    /// the next master must be able to continue from the log alone.
+    /// Runs one round, including the wait for it. The future is dropped when the master term ends,
+    /// so the next master must be able to continue from the log alone.
     fn round(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// Starts all duties. They stop when `ends` becomes true. `former` is the previous master.
+/// Starts all reconcilers. They stop when `shutdown` becomes true. `former` is the previous master.
 pub(crate) fn start_all(
     context: &MasterContext,
     former: Option<NodeUuid>,

@@ -1,8 +1,8 @@
-//! Stops the guests and replicas of nodes that are marked offline but answer, if the cluster has
-//! `maintain_node_health` (rows S181, V61).
+//! Stops the guests and replicas on nodes that are marked offline but still respond, if
+//! `maintain_node_health` is enabled.
 //!
-//! The master calls the nodes, and not they the master: a former candidate that boots knows no
-//! master, and is the most likely node to run something that has moved on.
+//! The master calls the nodes, not the other way round: a former candidate that boots knows no
+//! master, and is the node most likely to run a guest that has been failed over.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use gantry_model::rpc::calls::node_path;
 use super::Duty;
 use crate::context::MasterContext;
 
-/// Lower calls dead machines more often, higher lets an outdated guest run for longer.
+/// A lower value calls dead machines more often; a higher one lets a stale guest run for longer.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// A message that has not arrived by then is dropped, so it cannot hit a node that has been online
-/// for long. The node finishes its work even if the answer comes too late.
+/// A message that has not arrived by then is dropped, so it cannot hit a node that has long been
+/// back online. The node finishes its work even if its reply comes too late.
 const ANSWER: Duration = Duration::from_secs(5);
 
 pub(super) struct Keeper(pub(super) MasterContext);
@@ -46,7 +46,7 @@ impl Duty for Keeper {
                     let fault = fault.one_line();
                     tracing::warn!(%node, fault, "an offline node could not stop what it runs");
                 }
-                // It is off, as it should be.
+                // The node is down, as expected.
                 Err(_) => {}
             }
         }
