@@ -185,13 +185,13 @@ impl MasterContext {
     ) -> Result<T, Fault> {
         let signer = Arc::clone(&self.config.signer);
         let state = self.state();
-        let until = self.system.platform().clock().now() + KEYS_WAIT;
+        let deadline = self.system.platform().clock().now() + KEYS_WAIT;
         let work = move || work(signer.as_ref(), &state);
         let path = cluster_path();
         let done = self
             .system
             .platform()
-            .blocking(BlockingClass::Disk, attempted, path.as_str(), until, work)
+            .blocking(BlockingClass::Disk, attempted, path.as_str(), deadline, work)
             .await;
         match done {
             Ok(outcome) => outcome
@@ -218,8 +218,8 @@ impl MasterContext {
 
     /// Whether another node could become the leader if this one fails.
     fn others_vote(&self) -> bool {
-        let this = self.config.node;
-        self.store.members().voters.iter().flatten().any(|voter| *voter != this)
+        let local_node = self.config.node;
+        self.store.members().voters.iter().flatten().any(|voter| *voter != local_node)
     }
 
     /// Like [`Self::commit`], but on behalf of a client.
@@ -243,7 +243,7 @@ impl MasterContext {
                 applied => Ok(applied),
             },
             // The state machine would have rejected it with the same fault.
-            Err(ProposeError::NotPermitted(why)) => Err(why.into()),
+            Err(ProposeError::NotPermitted(reason)) => Err(reason.into()),
             Err(error @ (ProposeError::TooLarge { .. } | ProposeError::NotEncodable { .. })) => {
                 failed(FaultCode::WrongInput, error)
             }

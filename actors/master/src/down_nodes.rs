@@ -40,43 +40,44 @@ impl Absences {
 
     /// Records that a node's connection has closed.
     pub(crate) fn lost(&self, node: NodeId) {
-        if let Some(noted) = &self.0 {
-            let mut lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);
-            lost.insert(node, Instant::now());
+        if let Some(tracker) = &self.0 {
+            let mut disconnects = tracker.lost.lock().unwrap_or_else(PoisonError::into_inner);
+            disconnects.insert(node, Instant::now());
         }
     }
 
     /// Records that the observed state has a report from this boot of the node's daemon.
     pub(crate) fn record_report(&self, node: NodeId, boot: BootId) {
-        if let Some(noted) = &self.0 {
-            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
+        if let Some(tracker) = &self.0 {
+            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
         }
     }
 
     /// Records that the observed state shows a node as disconnected.
     pub(crate) fn forget_report(&self, node: NodeId) {
-        if let Some(noted) = &self.0 {
-            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        if let Some(tracker) = &self.0 {
+            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
         }
     }
 
     /// Until this is true, lists show the node as down even if it is connected.
     pub(crate) fn has_reported(&self, node: NodeId, boot: BootId) -> bool {
-        self.0.as_ref().is_some_and(|noted| {
-            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&boot)
+        self.0.as_ref().is_some_and(|tracker| {
+            tracker.reported.lock().unwrap_or_else(PoisonError::into_inner).get(&node)
+                == Some(&boot)
         })
     }
 
     /// Whether a currently disconnected node has used up its grace period.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
-        self.grace(node).is_some_and(|left| left.is_zero())
+        self.grace(node).is_some_and(|remaining| remaining.is_zero())
     }
 
     /// How much longer a currently disconnected node may take to reconnect, if that is known.
     pub(crate) fn grace(&self, node: NodeId) -> Option<Duration> {
-        let noted = self.0.as_ref()?;
-        let lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(DOWN_AFTER.saturating_sub(lost.get(&node).unwrap_or(&noted.began).elapsed()))
+        let tracker = self.0.as_ref()?;
+        let disconnects = tracker.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(DOWN_AFTER.saturating_sub(disconnects.get(&node).unwrap_or(&tracker.began).elapsed()))
     }
 }
 
@@ -86,15 +87,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_counts_as_down_only_after_a_while_without_a_connection() {
-        let [silent, lost] = [1, 2].map(|id| NodeId(uuid::Uuid::from_u128(id)));
-        let absences = Absences::begin();
-        assert!(!absences.is_down(silent), "a new master has not heard of anybody yet");
+        let [never_seen, disconnected] = [1, 2].map(|id| NodeId(uuid::Uuid::from_u128(id)));
+        let down_nodes = Absences::begin();
+        assert!(!down_nodes.is_down(never_seen), "a new master has not heard of anybody yet");
         tokio::time::advance(DOWN_AFTER).await;
-        absences.lost(lost);
-        assert!(absences.is_down(silent));
-        assert_eq!(absences.grace(lost), Some(DOWN_AFTER));
+        down_nodes.lost(disconnected);
+        assert!(down_nodes.is_down(never_seen));
+        assert_eq!(down_nodes.grace(disconnected), Some(DOWN_AFTER));
         tokio::time::advance(DOWN_AFTER).await;
-        assert!(absences.is_down(lost));
-        assert!(!Absences::default().is_down(lost), "who is no master does not know");
+        assert!(down_nodes.is_down(disconnected));
+        assert!(!Absences::default().is_down(disconnected), "only the master tracks connections");
     }
 }

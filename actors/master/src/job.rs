@@ -80,13 +80,15 @@ impl JobActor {
     /// Creates the actor on the master. If `host` is set, that node runs the job.
     pub(crate) fn new(
         context: MasterContext,
-        (cluster, locks): (LocalRef<ClusterActor>, LocalRef<LockActor>),
-        (id, trace): (JobId, Option<TraceId>),
+        cluster: LocalRef<ClusterActor>,
+        locks: LocalRef<LockActor>,
+        id: JobId,
+        trace: Option<TraceId>,
         placed_before: Arc<AtomicBool>,
         host: Option<NodeUuid>,
     ) -> Self {
-        let side = Side::Master { cluster, locks };
-        Self { host, ..Self::on(context, side, (id, JobAttempt(0)), trace, placed_before) }
+        let master = Side::Master { cluster, locks };
+        Self { host, ..Self::on(context, master, (id, JobAttempt(0)), trace, placed_before) }
     }
 
     /// Creates the actor that runs a job on this node for a remote master.
@@ -251,8 +253,8 @@ impl JobActor {
         match effect {
             JobEffect::Declare { stage, .. } => self.declare(stage, ctx),
             JobEffect::Want { .. } => {
-                let wanted = self.ask_unit(|op, state, _| gantry_ops::facts(op, state));
-                self.feed(JobEvent::Wanted(wanted), ctx);
+                let queries = self.ask_unit(|op, state, _| gantry_ops::facts(op, state));
+                self.feed(JobEvent::Wanted(queries), ctx);
             }
             JobEffect::Check { facts, .. } => self.check(&facts, ctx),
             JobEffect::Decide { .. } => {
@@ -275,7 +277,7 @@ impl JobActor {
             JobEffect::Commit(facts) => self.commit(facts, ctx),
             JobEffect::Call { step, node, call } => self.call(step, node, *call, ctx),
             JobEffect::GiveUpGuest { step, node, instance } => {
-                self.give_up_guest((step, node), instance, ctx);
+                self.give_up_guest(step, node, instance, ctx);
             }
             JobEffect::Install { node, step } => self.install(node, step, ctx),
             JobEffect::Wait(wait) => {
@@ -284,8 +286,8 @@ impl JobActor {
             }
             JobEffect::AwaitHolder { node, in_service } => {
                 let context = self.context.clone();
-                let held = async move { await_holder(&context, node, in_service).await };
-                self.follow(held, ctx);
+                let changed = async move { await_holder(&context, node, in_service).await };
+                self.follow(changed, ctx);
             }
             JobEffect::AwaitMasterIp => {
                 let context = self.context.clone();
@@ -293,7 +295,7 @@ impl JobActor {
                     async move { crate::reconcilers::master_ip::await_master_ip(&context).await };
                 self.follow(changed, ctx);
             }
-            JobEffect::Waits(what) => self.tell(JobNews::Waits(what)),
+            JobEffect::Waits(reason) => self.tell(JobNews::Waits(reason)),
             JobEffect::GiveUp(changes) => self.tell(JobNews::GiveUp(changes)),
             JobEffect::Release => self.tell(JobNews::Release),
             JobEffect::Ended => self.ended(ctx),
@@ -335,9 +337,9 @@ impl JobActor {
 
     /// Sends an update to the master's other actors. Losing it is harmless: the next placement or
     /// the end of the job releases the locks, and the other updates are only informational.
-    fn tell(&self, news: JobNews) {
-        let what = format_args!("{news:?}").to_string();
-        if let Err(error) = self.side.tell(&self.context, self.placement(), news) {
+    fn tell(&self, update: JobNews) {
+        let what = format_args!("{update:?}").to_string();
+        if let Err(error) = self.side.tell(&self.context, self.placement(), update) {
             tracing::warn!(job = %self.id, trace = self.shown(), what, %error, "not told");
         }
     }
@@ -351,9 +353,9 @@ impl JobActor {
         event: impl FnOnce(&Self, T) -> JobEvent + 'static,
     ) {
         let attempt = self.attempt;
-        ctx.spawn_then(work, move |actor, out, ctx| {
+        ctx.spawn_then(work, move |actor, output, ctx| {
             if actor.attempt == attempt {
-                let event = event(actor, out);
+                let event = event(actor, output);
                 actor.feed(event, ctx);
             }
         });
@@ -390,16 +392,16 @@ impl JobActor {
         ctx: &mut Context<Self>,
     ) {
         let granted = self.side.acquire(&self.context, self.placement(), priority, changes);
-        let hurrying = self.hurry_others();
-        let asked = async move {
+        let expediting = self.hurry_others();
+        let acquiring = async move {
             tokio::select! {
                 biased;
                 granted = granted => granted,
-                never = hurrying => match never {},
+                never = expediting => match never {},
             }
         };
         let attempt = self.attempt;
-        ctx.spawn_then(asked, move |actor, answer, ctx| {
+        ctx.spawn_then(acquiring, move |actor, answer, ctx| {
             if actor.attempt != attempt {
                 return;
             }
@@ -437,14 +439,14 @@ impl JobActor {
             {
                 return facts;
             }
-            let asked_in = context.state();
+            let state_before = context.state();
             let mut facts = gather_facts(context.clone(), queries).await;
             let state = context.state();
-            if state.cluster != asked_in.cluster || state.groups != asked_in.groups {
+            if state.cluster != state_before.cluster || state.groups != state_before.groups {
                 // Queries contain cluster and group defaults, which no lock protects.
-                let mut again = gantry_ops::facts(&op, &state).unwrap_or_default();
-                again.retain(|(node, query)| facts.get(*node, query).is_none());
-                facts = gather_also(context.clone(), again, facts).await;
+                let mut changed_queries = gantry_ops::facts(&op, &state).unwrap_or_default();
+                changed_queries.retain(|(node, query)| facts.get(*node, query).is_none());
+                facts = gather_also(context.clone(), changed_queries, facts).await;
             }
             gather_more(context, &op, &state, facts).await
         };
@@ -459,7 +461,7 @@ impl JobActor {
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {
         let context = self.context.clone();
         let state = context.state();
-        let speaker = call.remarks_on();
+        let output_instance = call.remarks_on();
         let message = CallNode {
             step,
             reign: context.reign,
@@ -469,8 +471,8 @@ impl JobActor {
             call,
         };
         let call = call_node(context, node, message, self.trace);
-        let call = match speaker {
-            Some(instance) => self.with_remarks((node, instance, step.op_idx), call),
+        let call = match output_instance {
+            Some(instance) => self.with_remarks(node, instance, step.op_idx, call),
             None => Box::pin(call),
         };
         self.later(ctx, call, |_, end| JobEvent::CallEnded(end));
@@ -478,12 +480,12 @@ impl JobActor {
 
     fn install(&mut self, node: NodeUuid, step: StepId, ctx: &mut Context<Self>) {
         let message = InstallReign { reign: self.context.reign, steps: vec![step] };
-        let asked = self
+        let request = self
             .context
             .system
             .remote::<InstallReign>(node.into(), node_path(node))
             .ask(message, NODE_ANSWER);
-        self.later(ctx, asked, move |actor, answer| {
+        self.later(ctx, request, move |actor, answer| {
             let installed = match answer {
                 Ok(Ok(installed)) => Ok(installed
                     .results
@@ -513,11 +515,11 @@ impl Actor for JobActor {
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let failed = self.placed_before.swap(true, Ordering::AcqRel);
+        let is_restart = self.placed_before.swap(true, Ordering::AcqRel);
         match self.side.clone() {
-            Side::Master { .. } if failed => self.place_again(ctx),
+            Side::Master { .. } if is_restart => self.place_again(ctx),
             Side::Master { .. } => self.begin(ctx),
-            Side::Host(_) if failed => {
+            Side::Host(_) if is_restart => {
                 let text = "the actor of the job has failed";
                 self.give_back(Fault::new(FaultCode::InternalError, text), ctx);
             }

@@ -49,8 +49,8 @@ pub struct LockWaitsSeen {
 impl LockWaits {
     /// Records a request that was granted after waiting for `waited`.
     pub(crate) fn granted_after(&self, waited: Duration) {
-        let class = BOUNDS.iter().take_while(|bound| waited > **bound).count();
-        self.grants[class].fetch_add(1, Ordering::Relaxed);
+        let bucket = BOUNDS.iter().take_while(|bound| waited > **bound).count();
+        self.grants[bucket].fetch_add(1, Ordering::Relaxed);
         let us = u64::try_from(waited.as_micros()).unwrap_or(u64::MAX);
         self.waited_us.fetch_add(us, Ordering::Relaxed);
     }
@@ -80,20 +80,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_counts_in_the_class_that_ends_with_it_or_later() {
+    fn a_wait_is_counted_in_the_first_bucket_that_contains_it() {
         let waits = LockWaits::default();
         let ms = Duration::from_millis;
-        let s = Duration::from_secs;
-        for waited in [Duration::ZERO, ms(1), ms(2), s(10), s(7200)] {
+        let secs = Duration::from_secs;
+        for waited in [Duration::ZERO, ms(1), ms(2), secs(10), secs(7200)] {
             waits.granted_after(waited);
         }
         waits.stand(3, 7);
-        let seen = waits.seen();
-        let counts: Vec<u64> = seen.grants.iter().map(|(_, count)| *count).collect();
+        let snapshot = waits.seen();
+        let counts: Vec<u64> = snapshot.grants.iter().map(|(_, count)| *count).collect();
         assert_eq!(counts, [2, 1, 0, 0, 1, 0, 0, 0, 1]);
-        assert_eq!(seen.grants.last().map(|(bound, _)| *bound), Some(None));
-        assert_eq!(seen.waited, s(7210) + ms(3));
-        assert_eq!((seen.waiting, seen.held), (3, 7));
+        assert_eq!(snapshot.grants.last().map(|(bound, _)| *bound), Some(None));
+        assert_eq!(snapshot.waited, secs(7210) + ms(3));
+        assert_eq!((snapshot.waiting, snapshot.held), (3, 7));
         assert!(BOUNDS.is_sorted());
     }
 }

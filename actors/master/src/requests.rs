@@ -73,10 +73,10 @@ impl Requests {
 }
 
 /// Polls until `condition` is true. Returns false if `timeout` elapses first.
-pub(crate) async fn becomes(is_so: impl Fn() -> bool, within: Duration) -> bool {
-    let until = Instant::now() + within;
-    while !is_so() {
-        if Instant::now() >= until {
+pub(crate) async fn becomes(condition: impl Fn() -> bool, timeout: Duration) -> bool {
+    let deadline = Instant::now() + timeout;
+    while !condition() {
+        if Instant::now() >= deadline {
             return false;
         }
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -86,11 +86,11 @@ pub(crate) async fn becomes(is_so: impl Fn() -> bool, within: Duration) -> bool 
 
 /// Waits until a leaving node is no longer a Raft member, so that its log can be discarded.
 pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let is_out = || holds(context, node) == Some(false);
+    let is_removed = || holds(context, node) == Some(false);
     context.requests.change(|requests| {
         requests.leaving.insert(node);
     });
-    if becomes(is_out, RELEASE).await {
+    if becomes(is_removed, RELEASE).await {
         return Ok(());
     }
     context.requests.change(|requests| {
@@ -106,9 +106,9 @@ fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
     let state = context.state();
     let members = membership(&context.store.committed_members());
     let reachable = members.learners.iter().filter(|node| context.is_connected((**node).into()));
-    let able = members.voters.iter().chain(reachable);
+    let eligible = members.voters.iter().chain(reachable);
     let (witnesses, candidates): (Vec<&NodeUuid>, Vec<&NodeUuid>) =
-        able.partition(|node| state.is_witness(node));
+        eligible.partition(|node| state.is_witness(node));
     let n_wanted = n_voters(candidates.len() + witnesses.len().min(1));
     !members.is_joint && (members.voters.contains(&node) || members.voters.len() >= n_wanted)
 }
@@ -152,19 +152,23 @@ async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fa
 /// Waits until a node has joined or left the Raft group, as its flags require. A future voter has
 /// its vote by then, so that the next node can be switched off.
 async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let wanted = || context.state().is_to_hold(node, &context.requests.all());
-    let is_so =
-        || holds(context, node) == Some(wanted()) && (!wanted() || has_its_vote(context, node));
+    let should_be_member = || context.state().is_to_hold(node, &context.requests.all());
+    let is_done = || {
+        holds(context, node) == Some(should_be_member())
+            && (!should_be_member() || has_its_vote(context, node))
+    };
     context.requests.changed.notify_waiters();
-    if becomes(|| is_so() || (wanted() && is_down(context, node)), FOLLOW).await && is_so() {
+    if becomes(|| is_done() || (should_be_member() && is_down(context, node)), FOLLOW).await
+        && is_done()
+    {
         return Ok(());
     }
-    let text = match wanted() {
-        true if holds(context, node) == Some(true) => {
-            "it does not vote yet: check `gnt-cluster info` before you switch another node off"
-        }
-        true => "the node will receive the log as soon as it responds",
-        false => "it still holds the log: do not switch it off yet",
+    let text = if !should_be_member() {
+        "it still holds the log: do not switch it off yet"
+    } else if holds(context, node) == Some(true) {
+        "it does not vote yet: check `gnt-cluster info` before you switch another node off"
+    } else {
+        "the node will receive the log as soon as it responds"
     };
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
@@ -178,19 +182,19 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
     may_lead(&context.state(), to)?;
     context.requests.change(|requests| requests.next = Some(to));
     let leadership = context.store.leadership();
-    let is_over = || *leadership.borrow() != Leadership::Leader;
-    if becomes(is_over, FAILOVER_WAIT).await {
+    let has_stepped_down = || *leadership.borrow() != Leadership::Leader;
+    if becomes(has_stepped_down, FAILOVER_WAIT).await {
         return Ok(());
     }
     // Keep a request for a different node that has arrived meanwhile.
     context.requests.change(|requests| requests.next = requests.next.filter(|next| *next != to));
     let name = context.state().name_of_node(to);
-    let why = match context.store.check_fit_to_lead(to) {
+    let reason = match context.store.check_fit_to_lead(to) {
         Err(StoreError::NotFit { reason, .. }) => reason,
         Err(_) | Ok(()) => "it was not elected",
     };
     let seconds = FAILOVER_WAIT.as_secs();
-    let text = format!("node {name} has not taken over within {seconds} seconds: {why}");
+    let text = format!("node {name} has not taken over within {seconds} seconds: {reason}");
     Err(Fault::new(FaultCode::EnvironmentError, text))
 }
 

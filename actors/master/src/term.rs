@@ -43,7 +43,7 @@ pub struct Master {
 
 impl std::fmt::Debug for Master {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Master").field("reign", &self.reign).finish_non_exhaustive()
+        f.debug_struct("Master").field("term", &self.reign).finish_non_exhaustive()
     }
 }
 
@@ -61,7 +61,7 @@ impl Master {
     ) -> Result<Self, StartError> {
         let former = store.snapshot().master;
         let reign = store.take_over(COMMIT_DEADLINE).await.map_err(StartError::TakeOver)?;
-        tracing::info!(%reign, "this node is now the master");
+        tracing::info!(term = %reign, "this node is now the master");
         let context = MasterContext {
             system: system.clone(),
             store: store.clone(),
@@ -74,7 +74,7 @@ impl Master {
             absences: Absences::begin(),
         };
         crate::keys::cluster_key::found(&context).await;
-        let keys = context.clone();
+        let for_cluster = context.clone();
         let control = || SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
         let for_locks = Arc::new(context.clone());
         let locks = system
@@ -82,15 +82,15 @@ impl Master {
             .map_err(StartError::Spawn)?;
         system
             .spawn(cluster_path(), control(), move || {
-                ClusterActor::new(context.clone(), locks.clone())
+                ClusterActor::new(for_cluster.clone(), locks.clone())
             })
             .map_err(StartError::Spawn)?;
-        if let Some(former) = former.filter(|former| *former != keys.config.node) {
-            tell_scripts(&keys, former);
+        if let Some(former) = former.filter(|former| *former != context.config.node) {
+            tell_scripts(&context, former);
         }
         let ends = watch::Sender::new(false);
-        reconcilers::start_all(&keys, former, &ends);
-        Ok(Self { system, store, reign, context: keys, ends })
+        reconcilers::start_all(&context, former, &ends);
+        Ok(Self { system, store, reign, context, ends })
     }
 
     /// The id of this master term.
@@ -102,18 +102,17 @@ impl Master {
     /// Ends the master term on this node. Its actors stop wherever they are, and the next leader
     /// resumes their jobs.
     pub async fn stop(self, grace: Duration) {
-        tracing::info!(reign = %self.reign, "this node is no longer the master");
+        tracing::info!(term = %self.reign, "this node is no longer the master");
         self.ends.send_replace(true);
         // Wait for the reconcilers, so that their last messages precede the release of the IP.
         drop(tokio::time::timeout(grace, self.ends.closed()).await);
         master_ip::end(&self.context).await;
-        let stopped = self.system.stop_and_wait(cluster_path(), grace).await;
-        let mut all = stopped;
+        let mut all_stopped = self.system.stop_and_wait(cluster_path(), grace).await;
         for id in &self.store.snapshot().unfinished {
-            all &= self.system.stop_and_wait(job_path(*id), grace).await;
+            all_stopped &= self.system.stop_and_wait(job_path(*id), grace).await;
         }
-        all &= self.system.stop_and_wait(locks_path(), grace).await;
-        if !all {
+        all_stopped &= self.system.stop_and_wait(locks_path(), grace).await;
+        if !all_stopped {
             tracing::warn!("some actors of the master did not stop in time");
         }
     }
@@ -127,8 +126,8 @@ fn tell_scripts(context: &MasterContext, former: NodeUuid) {
         cluster: master_ip::cluster_name(&state),
         former: state.name_of_node(former),
     };
-    let here = context.system.remote::<MasterHasChanged>(node.into(), master_ip_path(node));
-    if let Err(error) = here.tell(message) {
+    let agent = context.system.remote::<MasterHasChanged>(node.into(), master_ip_path(node));
+    if let Err(error) = agent.tell(message) {
         tracing::warn!(%error, "could not run the master-failover hooks");
     }
 }

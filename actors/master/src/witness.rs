@@ -28,14 +28,15 @@ pub async fn hand_over(store: &Store) {
     let may_lead = |node: &&NodeUuid| {
         **node != store.node() && state.may_lead(**node, &HolderRequests::default())
     };
-    for heir in voters.iter().flatten().filter(may_lead) {
-        match store.transfer_leadership(*heir, HAND_OVER).await {
+    for successor in voters.iter().flatten().filter(may_lead) {
+        match store.transfer_leadership(*successor, HAND_OVER).await {
             Ok(()) => {
-                tracing::info!(node = %heir, "leadership was handed over");
+                tracing::info!(node = %successor, "leadership was handed over");
                 return;
             }
             Err(error) => {
-                tracing::debug!(node = %heir, error = %ErrorChain(&error), "it cannot lead yet");
+                let error = ErrorChain(&error);
+                tracing::debug!(node = %successor, %error, "it cannot lead yet");
             }
         }
     }

@@ -20,21 +20,21 @@ impl Handler<ArchiveJobs> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
-        let wanted = message.jobs;
+        let requested = message.jobs;
         let archiving = async move {
-            let mut gone = Vec::new();
-            for some in wanted.chunks(ARCHIVE_BATCH) {
-                gone.extend(archive_batch(&context, some.to_vec()).await?);
+            let mut archived = Vec::new();
+            for batch in requested.chunks(ARCHIVE_BATCH) {
+                archived.extend(archive_batch(&context, batch.to_vec()).await?);
             }
             let state = context.state();
-            Ok(wanted.iter().map(|id| archived_or_why(&state, &gone, *id)).collect())
+            Ok(requested.iter().map(|id| archived_or_why(&state, &archived, *id)).collect())
         };
         ctx.spawn_then(archiving, |_, answer, _| reply.send(answer));
     }
 }
 
-fn archived_or_why(state: &ClusterState, gone: &[JobId], id: JobId) -> Result<(), Fault> {
-    if gone.contains(&id) {
+fn archived_or_why(state: &ClusterState, archived: &[JobId], id: JobId) -> Result<(), Fault> {
+    if archived.contains(&id) {
         return Ok(());
     }
     Err(match state.jobs.get(&id) {

@@ -28,7 +28,7 @@ struct Asker {
 impl ClusterActor {
     fn asker(&self, ctx: &Context<Self>) -> Result<Asker, Fault> {
         let delivery = ctx.delivery();
-        let asker = match &delivery.from {
+        let requester = match &delivery.from {
             _ if delivery.passed_on => {
                 let text = "this request must be sent directly; it cannot be forwarded";
                 return Err(Fault::new(FaultCode::Forbidden, text));
@@ -36,10 +36,10 @@ impl ClusterActor {
             Sender::Local => Asker { node: self.context.config.node, role: Role::Candidate },
             Sender::Peer(peer) => Asker { node: peer.node.into(), role: delivery.role() },
         };
-        if self.is_member(asker.node) {
-            return Ok(asker);
+        if self.is_member(requester.node) {
+            return Ok(requester);
         }
-        let text = format!("{} is not a node of this cluster", asker.node);
+        let text = format!("{} is not a node of this cluster", requester.node);
         Err(Fault::new(FaultCode::Forbidden, text))
     }
 
@@ -57,13 +57,13 @@ impl ClusterActor {
     }
 
     /// The role to put into the requester's certificate.
-    fn role_for(&self, asker: &Asker, kind: CertificateKind) -> Result<Role, Fault> {
+    fn role_for(&self, requester: &Asker, kind: CertificateKind) -> Result<Role, Fault> {
         let state = self.context.state();
-        let may_have = |role| may_have(&state, asker.node, role);
+        let may_have = |role| may_have(&state, requester.node, role);
         match kind.operator() {
             None if may_have(Role::Candidate) => Ok(Role::Candidate),
             None => Ok(Role::Node),
-            Some(role) if asker.role == Role::Candidate && may_have(role) => Ok(role),
+            Some(role) if requester.role == Role::Candidate && may_have(role) => Ok(role),
             Some(_) => {
                 let text = "only a full candidate may request an operator certificate";
                 Err(Fault::new(FaultCode::Forbidden, text))
@@ -75,10 +75,10 @@ impl ClusterActor {
 /// Whether a node may have a certificate with this role in `state`. The certificate records the
 /// revision of `state`, so no earlier revocation applies to it.
 fn may_have(state: &ClusterState, node: NodeUuid, role: Role) -> bool {
-    state.nodes.get(&node).is_some_and(|known| match role {
+    state.nodes.get(&node).is_some_and(|node| match role {
         Role::Node => true,
-        Role::Candidate => known.is_to_hold_log(),
-        _ => known.role() == NodeRole::Candidate,
+        Role::Candidate => node.is_to_hold_log(),
+        _ => node.role() == NodeRole::Candidate,
     })
 }
 
@@ -89,12 +89,12 @@ impl Handler<CertificateRenew> for ClusterActor {
         reply: Reply<Result<CertificateIssued, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let decided = self.asker(ctx).and_then(|asker| {
-            let role = self.role_for(&asker, message.kind)?;
-            Ok((asker.node, role, self.trust_view(asker.node.into())?))
+        let checked = self.asker(ctx).and_then(|requester| {
+            let role = self.role_for(&requester, message.kind)?;
+            Ok((requester.node, role, self.trust_view(requester.node.into())?))
         });
-        let (node, role, trust) = match decided {
-            Ok(decided) => decided,
+        let (node, role, trust) = match checked {
+            Ok(checked) => checked,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
@@ -125,10 +125,10 @@ impl Handler<CertificateIssue> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let CertificateIssue { kind, holder, csr } = message;
-        let asker = ctx.delivery().role();
+        let requester_role = ctx.delivery().role();
         // A plain node must not be able to make itself an operator.
-        if !matches!(asker, Role::Admin | Role::Candidate) {
-            let text = format!("role {asker} may not request certificates");
+        if !matches!(requester_role, Role::Admin | Role::Candidate) {
+            let text = format!("role {requester_role} may not request certificates");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
         let Some(role) = kind.operator() else {
@@ -157,16 +157,17 @@ impl Handler<CertificateIssue> for ClusterActor {
             let record =
                 IssuedRecord { role: role.to_string(), holder: holder.clone(), at: context.now() };
             // Record the certificate before signing it: an unrecorded one could not be revoked.
-            let noted = TrustChange::Issue { holder: HolderUuid(id), record };
-            context.change_trust(vec![noted]).await?;
+            let change = TrustChange::Issue { holder: HolderUuid(id), record };
+            context.change_trust(vec![change]).await?;
             let sign = move |keys: &dyn CertificateSigner, state: &ClusterState| {
                 keys.sign(state, role, id, &csr)
             };
             let chain = context.keys("sign a certificate", sign).await?;
-            tracing::info!(%role, %id, holder, by = %asker, "an operator's certificate was issued");
+            tracing::info!(%role, %id, holder, by = %requester_role,
+                "an operator's certificate was issued");
             let certificate = CertificateIssued { chain, trust };
-            let distrust = context.state().distrust();
-            Ok(OperatorCertificate { certificate, endpoint, distrust })
+            let revocations = context.state().distrust();
+            Ok(OperatorCertificate { certificate, endpoint, distrust: revocations })
         };
         ctx.spawn_then(signing, move |_, issued, _| reply.send(issued));
     }
@@ -198,11 +199,11 @@ impl Handler<CertificateRevoke> for ClusterActor {
         let context = self.context.clone();
         let by = ctx.delivery().role();
         let revoked = vec![TrustChange::Revoke { holder }];
-        ctx.spawn_then(async move { context.change_trust(revoked).await }, move |_, done, _| {
-            if done.is_ok() {
+        ctx.spawn_then(async move { context.change_trust(revoked).await }, move |_, result, _| {
+            if result.is_ok() {
                 tracing::info!(%holder, %by, "an operator's certificate was revoked");
             }
-            reply.send(done);
+            reply.send(result);
         });
     }
 }
@@ -247,25 +248,26 @@ impl Handler<QueryTrust> for ClusterActor {
         reply: Reply<Result<TrustView, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let asker = match self.asker(ctx) {
-            Ok(asker) => asker,
+        let requester = match self.asker(ctx) {
+            Ok(requester) => requester,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let view = self.trust_view(asker.node.into());
+        let view = self.trust_view(requester.node.into());
         // A connection that is not renewal-only uses a certificate from a fully trusted CA, so the
         // node has completed its renewal.
         let state = self.context.state();
         let pending = state.trust.retiring.as_ref().map(|retiring| &retiring.pending);
-        let was_pending = pending.is_some_and(|pending| pending.contains(&asker.node));
-        if asker.role == Role::Lapsed || !was_pending {
+        let was_pending = pending.is_some_and(|pending| pending.contains(&requester.node));
+        if requester.role == Role::Lapsed || !was_pending {
             return reply.send(view);
         }
         let context = self.context.clone();
-        let renewed = vec![TrustChange::NodeRenewed { node: asker.node }];
-        ctx.spawn_then(async move { context.change_trust(renewed).await }, move |_, noted, _| {
-            match noted {
-                Ok(()) => tracing::info!(node = %asker.node, "a node has renewed its certificate"),
-                Err(fault) => tracing::warn!(node = %asker.node, fault = fault.one_line(),
+        let node = requester.node;
+        let renewed = vec![TrustChange::NodeRenewed { node }];
+        ctx.spawn_then(async move { context.change_trust(renewed).await }, move |_, result, _| {
+            match result {
+                Ok(()) => tracing::info!(%node, "a node has renewed its certificate"),
+                Err(fault) => tracing::warn!(%node, fault = fault.one_line(),
                     "could not record that a node has renewed its certificate"),
             }
             reply.send(view);
@@ -282,10 +284,11 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
     ) {
         // The certificate's role has been checked. Also check that the node is still a candidate.
         let state = self.context.state();
-        let allowed = self.asker(ctx).and_then(|asker| {
-            let holds_log = state.nodes.get(&asker.node).is_some_and(|n| n.master_candidate);
-            if holds_log && asker.role == Role::Candidate {
-                return Ok(asker.node);
+        let allowed = self.asker(ctx).and_then(|requester| {
+            let is_candidate =
+                state.nodes.get(&requester.node).is_some_and(|node| node.master_candidate);
+            if is_candidate && requester.role == Role::Candidate {
+                return Ok(requester.node);
             }
             Err(Fault::new(FaultCode::Forbidden, "the cluster key is for full candidates only"))
         });
@@ -294,11 +297,12 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
-        let handing =
-            async move { context.keys("hand over the cluster key", |k, s| k.cluster_key(s)).await };
-        ctx.spawn_then(handing, move |_, handed, _| {
-            tracing::info!(%node, done = handed.is_ok(), "the cluster key was requested");
-            reply.send(handed);
+        let fetching = async move {
+            context.keys("hand over the cluster key", |keys, state| keys.cluster_key(state)).await
+        };
+        ctx.spawn_then(fetching, move |_, result, _| {
+            tracing::info!(%node, done = result.is_ok(), "the cluster key was requested");
+            reply.send(result);
         });
     }
 }

@@ -42,7 +42,8 @@ impl<'a> Walk<'a> {
     async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
         if self.read.is_empty() && !self.unread.is_empty() {
             let earlier = self.context.store.history(self.unread.clone()).await;
-            let failed = |e| Fault::from_error(FaultCode::EnvironmentError, "read the history", &e);
+            let failed =
+                |error| Fault::from_error(FaultCode::EnvironmentError, "read the history", &error);
             match earlier.map_err(failed)? {
                 Earlier::Records(records) => self.read = records.into(),
                 Earlier::Gone => return Ok(None),
@@ -86,16 +87,19 @@ impl<'a> Walk<'a> {
 /// The configuration before the entry `revision`, and a note that describes it to the user.
 pub(super) async fn before(
     context: &MasterContext,
-    now: &ClusterState,
+    current: &ClusterState,
     revision: Revision,
 ) -> Result<(ClusterState, String), Fault> {
     let refuse = |text| Err(Fault::new(FaultCode::WrongInput, text));
-    if revision > now.revision {
-        return refuse(format!("revision {revision} does not exist; the last is {}", now.revision));
+    if revision > current.revision {
+        return refuse(format!(
+            "revision {revision} does not exist; the last is {}",
+            current.revision
+        ));
     }
-    let mut walk = Walk::new(context, now, 0);
-    let mut next = None;
-    let mut oldest = now.revision;
+    let mut walk = Walk::new(context, current, 0);
+    let mut next_change = None;
+    let mut oldest = current.revision;
     loop {
         match walk.next().await? {
             Some(record) if record.revision < revision => break,
@@ -103,7 +107,7 @@ pub(super) async fn before(
                 oldest = revision;
                 if let HistoryEvent::Change(change) = event {
                     walk.state.undo(&change);
-                    next = Some((revision, change.author));
+                    next_change = Some((revision, change.author));
                 }
             }
             None if walk.unread.end == 0 || oldest == revision => break,
@@ -111,7 +115,7 @@ pub(super) async fn before(
         }
     }
     walk.state.guests.clear();
-    let note = match next {
+    let note = match next_change {
         Some((revision, author)) => {
             let made_by = if author.job.is_some() { "made by " } else { "" };
             format!(
@@ -142,19 +146,19 @@ pub(super) async fn since(
 }
 
 /// Keeps only the parts of an event that concern objects with this name. False if there are none.
-fn narrow(event: &mut Event, wanted: &str) -> bool {
-    let is_it = |name: &str| {
-        name.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+fn narrow(event: &mut Event, object: &str) -> bool {
+    let is_match = |name: &str| {
+        name.strip_prefix(object).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     };
     match &mut event.what {
         Happening::Change { changes, .. } => {
             changes.retain(|change| {
                 let old_name = change.before.as_str().filter(|_| change.field == "name");
-                is_it(change.object.name()) || old_name.is_some_and(is_it)
+                is_match(change.object.name()) || old_name.is_some_and(is_match)
             });
             !changes.is_empty()
         }
-        Happening::Guest { instance, .. } => is_it(instance),
+        Happening::Guest { instance, .. } => is_match(instance),
         Happening::Job { .. } => false,
     }
 }
@@ -207,11 +211,11 @@ impl Handler<QueryHistory> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
-        let place = self.questions.admit(ctx.delivery());
+        let permit = self.questions.admit(ctx.delivery());
         let answering = async move {
             let reading = async {
-                let place = place?;
-                let _turn = place.turn().await;
+                let permit = permit?;
+                let _turn = permit.turn().await;
                 let walk = Walk::new(&context, &*context.believed_state()?, 0);
                 let limit = EVENTS_MAX.min(limit as usize);
                 latest(walk, object.as_deref(), limit, || reply.is_wanted()).await
@@ -239,10 +243,10 @@ impl Handler<QueryNews> for ClusterActor {
             return reply.send(Ok(News { cursor, ..News::default() }));
         };
         let context = self.context.clone();
-        let place = self.questions.admit(ctx.delivery());
+        let permit = self.questions.admit(ctx.delivery());
         let reading = async move {
-            let place = place?;
-            let _turn = place.turn().await;
+            let permit = permit?;
+            let _turn = permit.turn().await;
             let walk = Walk::new(&context, &state, after.position);
             let News { mut events, is_cut, .. } =
                 latest(walk, None, EVENTS_MAX + 1, || true).await?;
@@ -252,6 +256,6 @@ impl Handler<QueryNews> for ClusterActor {
             let n_older = events.len().saturating_sub(EVENTS_MAX);
             Ok(News { events: events.split_off(n_older), is_cut: is_cut || n_older > 0, cursor })
         };
-        ctx.spawn_then(reading, |_, news, _| reply.send(news));
+        ctx.spawn_then(reading, |_, batch, _| reply.send(batch));
     }
 }

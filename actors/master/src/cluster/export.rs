@@ -54,18 +54,18 @@ impl Handler<ExportState> for ClusterActor {
     ) {
         let ExportState { revision, offset } = message;
         let Some(revision) = revision else {
-            let making = make(self.context.clone());
-            ctx.spawn_then(making, move |actor, made, ctx| {
-                reply.send(made.and_then(|made| {
-                    let export = actor.export.insert(made);
-                    let piece = export.piece(offset);
+            let encoding = make(self.context.clone());
+            ctx.spawn_then(encoding, move |actor, encoded, ctx| {
+                reply.send(encoded.and_then(|encoded| {
+                    let export = actor.export.insert(encoded);
+                    let chunk = export.piece(offset);
                     actor.forget_export_later(ctx);
-                    piece
+                    chunk
                 }));
             });
             return;
         };
-        let piece = match self.export.as_mut().filter(|export| export.revision == revision) {
+        let chunk = match self.export.as_mut().filter(|export| export.revision == revision) {
             Some(export) => export.piece(offset),
             None => {
                 let text = "this export was interrupted by another export or a master \
@@ -73,11 +73,11 @@ impl Handler<ExportState> for ClusterActor {
                 Err(Fault::new(FaultCode::WrongState, text))
             }
         };
-        let is_last = |piece: &StatePiece| offset + piece.data.len() as u64 == piece.size_bytes;
-        if piece.as_ref().is_ok_and(is_last) {
+        let is_last = |chunk: &StatePiece| offset + chunk.data.len() as u64 == chunk.size_bytes;
+        if chunk.as_ref().is_ok_and(is_last) {
             self.export = None;
         }
-        reply.send(piece);
+        reply.send(chunk);
     }
 }
 
@@ -96,16 +96,16 @@ impl ClusterActor {
 async fn make(context: MasterContext) -> Result<Export, Fault> {
     let attempted = "encode the state";
     context.believed_state()?;
-    let kept = context.store.kept();
-    let until = context.system.platform().clock().now() + MAKING;
+    let snapshot = context.store.kept();
+    let deadline = context.system.platform().clock().now() + MAKING;
     let path = cluster_path();
-    let revision = kept.last.0;
+    let revision = snapshot.last.0;
     let encoding = context.system.platform().blocking(
         BlockingClass::Disk,
         attempted,
         path.as_str(),
-        until,
-        move || kept.to_document().map(|document| document.to_vec()),
+        deadline,
+        move || snapshot.to_document().map(|document| document.to_vec()),
     );
     match encoding.await {
         Ok(Ok(bytes)) => Ok(Export { revision, bytes, n_asked: 0 }),

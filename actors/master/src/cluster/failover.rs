@@ -22,10 +22,11 @@ impl Handler<MasterFailover> for ClusterActor {
             return;
         }
         let context = self.context.clone();
-        ctx.spawn_then(async move { hand_over(&context, to).await }, |_, done, _| {
-            // Who leads now says whether it is the right one.
-            let over = || Fault::new(FaultCode::NotMaster, "this node is not the master any more");
-            reply.send(done.and_then(|()| Err(over())));
+        ctx.spawn_then(async move { hand_over(&context, to).await }, |_, result, _| {
+            // The client retries, and the new leader confirms that it is the requested node.
+            let not_master =
+                || Fault::new(FaultCode::NotMaster, "this node is not the master any more");
+            reply.send(result.and_then(|()| Err(not_master())));
         });
     }
 }

@@ -95,10 +95,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A cheap fingerprint that changes with the configuration, guests, connections and disk health.
-fn signs(state: &ClusterState, picture: &Picture) -> (u64, usize, usize) {
-    let nodes = state.nodes.keys().filter_map(|node| picture.node(*node));
+fn signs(state: &ClusterState, observed: &Picture) -> (u64, usize, usize) {
+    let nodes = state.nodes.keys().filter_map(|node| observed.node(*node));
     let troubles: Vec<_> =
-        nodes.filter(|it| it.connected).map(|it| it.info.troubles.len()).collect();
+        nodes.filter(|node| node.connected).map(|node| node.info.troubles.len()).collect();
     (state.history.count, troubles.len(), troubles.iter().sum())
 }
 
@@ -106,24 +106,25 @@ impl ClusterActor {
     /// Runs a health check whenever something changes, for the lifetime of this actor.
     pub(super) fn watch_health(
         &self,
-        (rhythm, pause): (Rhythm, Duration),
+        poll_state: Rhythm,
+        delay: Duration,
         ctx: &mut Context<Self>,
     ) {
-        ctx.after(pause.clamp(TICK, TICK * QUIET_TICKS), move |actor, ctx| {
-            let signs = signs(&actor.context.state(), &actor.picture);
-            if signs == rhythm.signs && rhythm.n_quiet < QUIET_TICKS {
-                let rhythm = Rhythm { signs, n_quiet: rhythm.n_quiet + 1 };
-                return actor.watch_health((rhythm, TICK), ctx);
+        ctx.after(delay.clamp(TICK, TICK * QUIET_TICKS), move |actor, ctx| {
+            let current = signs(&actor.context.state(), &actor.picture);
+            if current == poll_state.signs && poll_state.n_quiet < QUIET_TICKS {
+                let poll_state = Rhythm { signs: current, n_quiet: poll_state.n_quiet + 1 };
+                return actor.watch_health(poll_state, TICK, ctx);
             }
             let began = tokio::time::Instant::now();
-            let rhythm = Rhythm { signs, n_quiet: 0 };
-            let look = actor.look(ctx);
-            let looking = async move { look.judge(look.examine(SUSPECT_AGE).await?).await };
-            ctx.spawn_then(looking, move |actor, verdict, ctx| {
+            let poll_state = Rhythm { signs: current, n_quiet: 0 };
+            let check = actor.look(ctx);
+            let checking = async move { check.judge(check.examine(SUSPECT_AGE).await?).await };
+            ctx.spawn_then(checking, move |actor, verdict, ctx| {
                 if let Err(fault) = verdict {
                     tracing::debug!(fault = fault.one_line(), "the cluster was not verified");
                 }
-                actor.watch_health((rhythm, began.elapsed() * PAUSE_FACTOR), ctx);
+                actor.watch_health(poll_state, began.elapsed() * PAUSE_FACTOR, ctx);
             });
         })
         .detach();
@@ -164,48 +165,50 @@ impl Look {
         let (state, evidence) = self.known().await?;
         let now = context.now();
         let suspects = lock(&health.suspects).clone();
-        let doubted = lock(&health.doubted).filter(|at| *at <= now);
-        let choose = move || {
-            let reaches = |node| state.nodes.get(&node).is_some_and(|it| evidence.reaches(it));
+        let stale_before = lock(&health.doubted).filter(|at| *at <= now);
+        let select_due = move || {
+            let reaches = |node| state.nodes.get(&node).is_some_and(|node| evidence.reaches(node));
             let mut due = verify::checkups(&state, Depth::Routine, &reaches);
-            due.retain(|node, checkup| {
-                let last = evidence.examined.get(node).filter(|it| Some(it.at) >= doubted);
-                let is_suspect =
-                    suspects.contains(node) || last.is_some_and(|it| it.has_missed_a_neighbor());
+            due.retain(|node, request| {
+                let last = evidence.examined.get(node).filter(|last| Some(last.at) >= stale_before);
+                let is_suspect = suspects.contains(node)
+                    || last.is_some_and(|last| last.has_missed_a_neighbor());
                 let age = if is_suspect { suspect_age } else { EXAMINED_AGE_MAX };
-                last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(checkup))
+                last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(request))
             });
             (due, Work::default().and(&state), state)
         };
-        let (due, work, before) = compute(context, choose).await?;
-        let mut wanted = BTreeSet::new();
-        let mut asking = health.asking.subscribe();
-        wanted.extend(due.keys().copied());
+        let (due, work, before) = compute(context, select_due).await?;
+        let mut pending = BTreeSet::new();
+        let mut in_flight = health.asking.subscribe();
+        pending.extend(due.keys().copied());
         let context = context.clone();
         let health = Arc::clone(health);
         let (send, begun) = tokio::sync::oneshot::channel();
         // The actor owns this task, so that late results are kept even if the caller stops waiting.
         let _sent = self.actor.act(move |_, ctx| {
             let mut due = due;
-            health.asking.send_modify(|asking| due.retain(|node, _| asking.insert(*node)));
-            let _told = send.send(());
+            health.asking.send_modify(|in_flight| due.retain(|node, _| in_flight.insert(*node)));
+            let _sent = send.send(());
             let examining = async move {
-                let each = |it| examine_node(&context, &health, (&before, &work), it);
-                futures_util::future::join_all(due.into_iter().map(each)).await;
+                let examine = |(node, request)| {
+                    examine_node(&context, &health, &before, &work, node, request)
+                };
+                futures_util::future::join_all(due.into_iter().map(examine)).await;
             };
             ctx.spawn_then(examining, |_, (), _| {});
         });
         let _gone = begun.await;
-        let done = asking.wait_for(|asking| asking.is_disjoint(&wanted));
+        let done = in_flight.wait_for(|in_flight| in_flight.is_disjoint(&pending));
         drop(tokio::time::timeout(PATIENCE, done).await);
-        wanted.retain(|node| asking.borrow().contains(node));
-        Ok(wanted)
+        pending.retain(|node| in_flight.borrow().contains(node));
+        Ok(pending)
     }
 
     /// Runs all checks on the current state and the latest examination results.
     async fn judge(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
         let Self { context, health, .. } = self;
-        let mut past = health.past.lock().await;
+        let mut tracker = health.past.lock().await;
         let (state, evidence) = self.known().await?;
         let now = context.now();
         let checked = state.clone();
@@ -218,7 +221,7 @@ impl Look {
             Ok::<_, Fault>((Verdict { now, parts }, suspects))
         };
         let (mut verdict, suspects) = compute(context, check).await??;
-        past.annotate(context, &state, &mut verdict).await;
+        tracker.annotate(context, &state, &mut verdict).await;
         *lock(&health.suspects) = suspects;
         lock(&health.examined).retain(|node, _| state.nodes.contains_key(node));
         Ok(verdict)
@@ -232,25 +235,29 @@ async fn compute<T: Send + 'static>(
     let platform = context.system.platform();
     let path = cluster_path();
     let name = "verify the cluster";
-    let until = platform.clock().now() + THREAD_WAIT;
-    let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), until, work);
+    let deadline = platform.clock().now() + THREAD_WAIT;
+    let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
     done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
 }
 
 async fn examine_node(
     context: &MasterContext,
     health: &Health,
-    (before, work): (&ClusterState, &Work),
-    (node, checkup): (NodeUuid, Checkup),
+    before: &ClusterState,
+    work: &Work,
+    node: NodeUuid,
+    request: Checkup,
 ) {
-    let query = FactQuery::Checkup(Box::new(checkup));
+    let query = FactQuery::Checkup(Box::new(request));
     let mut facts = gather_facts(context.clone(), vec![(node, query)]).await;
-    health.asking.send_modify(|asking| asking.retain(|it| *it != node));
-    let Some((_, FactQuery::Checkup(checkup), answer)) = facts.answers.pop() else { return };
+    health.asking.send_modify(|in_flight| in_flight.retain(|other| *other != node));
+    let Some((_, FactQuery::Checkup(request), answer)) = facts.answers.pop() else { return };
     let work = work.clone().and(&context.state());
-    let mut examined = Examined::new(&checkup, answer, facts.now, !work.nodes.contains(&node));
+    let mut examined = Examined::new(&request, answer, facts.now, !work.nodes.contains(&node));
     let changing = work.instances.iter().filter_map(|name| before.instance_by_name(name));
-    changing.flat_map(|instance| &instance.disks).for_each(|disk| examined.forget(disk.uuid));
+    for disk in changing.flat_map(|instance| &instance.disks) {
+        examined.forget(disk.uuid);
+    }
     lock(&health.examined).insert(node, Arc::new(examined));
 }
 
@@ -261,7 +268,12 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
         for Finding { object, problem, .. } in &part.findings {
             match problem.code {
                 Code::InstanceMissingDisk | Code::InstanceFaultyDisk => {
-                    nodes.extend(state.find_instance(object).into_iter().flat_map(|it| it.nodes()));
+                    nodes.extend(
+                        state
+                            .find_instance(object)
+                            .into_iter()
+                            .flat_map(|instance| instance.nodes()),
+                    );
                 }
                 Code::NodeN1 | Code::ExTags => {}
                 // The node is still being examined. Asking at every check would keep it overdue.
@@ -271,7 +283,9 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
                 | Code::NodeDrbdVersion
                 | Code::GroupDifferentPvSize
                 | Code::ClusterClientCert => {
-                    nodes.extend(part.nodes.iter().filter_map(|(it, _)| state.node_names.get(it)));
+                    nodes.extend(
+                        part.nodes.iter().filter_map(|(name, _)| state.node_names.get(name)),
+                    );
                 }
                 code if code.object_type() == ObjectType::Node => {
                     nodes.extend(state.find_node(object).map(|node| node.uuid));
@@ -297,7 +311,7 @@ impl Past {
         for finding in verdict.parts.iter_mut().flat_map(|part| &mut part.findings) {
             let key = (finding.object.clone(), finding.problem.code, finding.problem.text.clone());
             let (since, cause) = match earlier.remove(&key) {
-                Some(known) => known,
+                Some(tracked) => tracked,
                 None => {
                     if let (None, Some(position)) = (&events, position) {
                         // A finding is worth reporting even if its cause cannot be read.
@@ -314,8 +328,9 @@ impl Past {
         }
         // These were not checked, so their findings may still hold.
         let changing = Work::default().and(state).instances;
-        let is_changing =
-            |object: &str| object.parse().is_ok_and(|it| changing.contains::<InstanceName>(&it));
+        let is_changing = |object: &str| {
+            object.parse().is_ok_and(|name| changing.contains::<InstanceName>(&name))
+        };
         self.findings.extend(earlier.into_iter().filter(|((object, ..), _)| is_changing(object)));
     }
 }
@@ -324,8 +339,12 @@ impl Past {
 /// after the finding first appears.
 fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
     let is_down = finding.problem.code == Code::InstanceDown;
-    let instance = is_down.then(|| state.find_instance(&finding.object).ok())??;
-    let last = state.last_transition(instance.uuid).filter(|it| it.epoch == instance.run_epoch)?;
+    if !is_down {
+        return None;
+    }
+    let instance = state.find_instance(&finding.object).ok()?;
+    let last =
+        state.last_transition(instance.uuid).filter(|last| last.epoch == instance.run_epoch)?;
     Some(format!("its guest was killed by signal {}", last.signal?))
 }
 
@@ -356,8 +375,10 @@ fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<Strin
     };
     // A start or a stop only changes how much memory is needed.
     let is_power = |field: &str| ["admin_state", "run_epoch"].contains(&field);
-    let mut changes = changes.iter().filter(|it| code == Code::NodeN1 || !is_power(&it.field));
-    (author.job.is_some() && changes.any(|it| matters(&it.object))).then(|| author.to_string())
+    let mut changes =
+        changes.iter().filter(|change| code == Code::NodeN1 || !is_power(&change.field));
+    (author.job.is_some() && changes.any(|change| matters(&change.object)))
+        .then(|| author.to_string())
 }
 
 impl Handler<QueryHealth> for ClusterActor {
@@ -368,18 +389,19 @@ impl Handler<QueryHealth> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let admitted = self.context.believed_state().and_then(|state| {
-            let group = message.group.map(|name| state.find_group(&name).map(|it| it.name.clone()));
+            let group =
+                message.group.map(|name| state.find_group(&name).map(|group| group.name.clone()));
             Ok((group.transpose()?, self.questions.admit(ctx.delivery())?))
         });
-        let (group, place) = match admitted {
+        let (group, permit) = match admitted {
             Ok(admitted) => admitted,
             Err(fault) => return reply.send(Err(fault)),
         };
         let age = if is_looker(ctx.delivery()) { SUSPECT_AGE_FOR_READERS } else { Millis(0) };
-        let look = self.look(ctx);
+        let check = self.look(ctx);
         let answering = async move {
-            let _turn = place.turn().await;
-            let mut verdict = look.judge(look.examine(age).await?).await?;
+            let _turn = permit.turn().await;
+            let mut verdict = check.judge(check.examine(age).await?).await?;
             verdict.parts.retain(|part| group.is_none() || part.group == group);
             Ok(verdict)
         };

@@ -43,7 +43,7 @@ impl Handler<CancelJob> for ClusterActor {
         let command = Command::Cancel { reign: context.reign, job };
         ctx.spawn_then(
             async move { context.commit_asked(command).await },
-            move |actor, wanted, ctx| match wanted {
+            move |actor, committed, ctx| match committed {
                 Ok(_) => actor.stop_job(job, reply, ctx),
                 Err(fault) => reply.send(actor.not_stopped(job, fault)),
             },
@@ -90,7 +90,9 @@ impl Handler<ChangeJobPriority> for ClusterActor {
                     }
                     (Ok(_), None) => Ok(PriorityChanged::Finished),
                     // The job may have advanced while the entry was being committed.
-                    (Err(fault), record) => record.and_then(|r| unchangeable(r)).ok_or(fault),
+                    (Err(fault), record) => {
+                        record.and_then(|record| unchangeable(record)).ok_or(fault)
+                    }
                 });
             },
         );
@@ -117,12 +119,12 @@ impl ClusterActor {
             return;
         }
         // Reply exactly once: when the job has ended and released its locks, or on timeout.
-        let answer = Rc::new(Cell::new(Some(reply)));
-        let late = Rc::clone(&answer);
+        let on_end = Rc::new(Cell::new(Some(reply)));
+        let on_timeout = Rc::clone(&on_end);
         self.on_job_end(
             job,
             Box::new(move |_, record, _| {
-                if let Some(reply) = answer.take() {
+                if let Some(reply) = on_end.take() {
                     reply.send(Ok(match record.status() {
                         JobStatus::Canceled => stopped(record),
                         other => Canceled::EndedAs(other),
@@ -131,7 +133,7 @@ impl ClusterActor {
             }),
         );
         ctx.after(CANCEL_WAIT, move |actor, _| {
-            if let Some(reply) = late.take() {
+            if let Some(reply) = on_timeout.take() {
                 let state = actor.context.state();
                 let status = state.jobs.get(&job).map(|record| actor.status_of(record));
                 reply.send(Ok(Canceled::NotYet(status.unwrap_or(JobStatus::Canceling))));
@@ -154,8 +156,8 @@ impl ClusterActor {
         if !self.scheduler.is_running(job) {
             return;
         }
-        let told = self.context.system.actor_ref::<JobTouched>(job_path(job)).tell(JobTouched {});
-        if let Err(error) = told {
+        let sent = self.context.system.actor_ref::<JobTouched>(job_path(job)).tell(JobTouched {});
+        if let Err(error) = sent {
             tracing::warn!(%job, %error, "the job's actor could not be told of a change");
         }
     }

@@ -109,15 +109,16 @@ impl Handler<TokenIssue> for ClusterActor {
 /// request to the current master. A rejoining node is excluded because it is about to be demoted.
 fn candidates_for(context: &MasterContext, joining: NodeUuid) -> Vec<Arc<Node>> {
     let state = context.state();
-    let this = context.config.node;
+    let local_node = context.config.node;
     let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
-    let is_reached =
-        |node: NodeUuid| node == this || peers.iter().any(|peer| NodeUuid::from(peer.node) == node);
+    let is_reachable = |node: NodeUuid| {
+        node == local_node || peers.iter().any(|peer| NodeUuid::from(peer.node) == node)
+    };
     let candidates = state.nodes.values().filter(|node| {
-        node.role() == NodeRole::Candidate && node.uuid != joining && is_reached(node.uuid)
+        node.role() == NodeRole::Candidate && node.uuid != joining && is_reachable(node.uuid)
     });
     let mut candidates: Vec<Arc<Node>> = candidates.cloned().collect();
-    candidates.sort_by_key(|node| node.uuid != this);
+    candidates.sort_by_key(|node| node.uuid != local_node);
     candidates.truncate(CANDIDATES_NAMED_MAX);
     candidates
 }
@@ -126,12 +127,12 @@ async fn doors_of(node: &Node) -> Result<Vec<Door>, Fault> {
     let name = &node.name;
     let address = &node.address;
     let attempted = || format!("look up the address {address} of node {name}");
-    let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(address)).await;
-    let found = found
+    let addrs = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(address)).await;
+    let addrs = addrs
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?
         .map_err(|error| Fault::from_error(FaultCode::ResolverError, attempted(), &error))?;
-    let doors = found.map(|addr| Door { node: node.uuid.into(), addr });
-    Ok(doors.take(ADDRESSES_OF_ONE_MAX).collect())
+    let endpoints = addrs.map(|addr| Door { node: node.uuid.into(), addr });
+    Ok(endpoints.take(ADDRESSES_OF_ONE_MAX).collect())
 }
 
 /// Commits the token record, then returns the token text, which contains the secret.
@@ -140,12 +141,12 @@ async fn issue(
     record: JoinTokenRecord,
     secret: [u8; SECRET_BYTES],
 ) -> Result<TokenIssued, Fault> {
-    let mut doors = Vec::new();
+    let mut endpoints = Vec::new();
     let candidates = candidates_for(&context, record.node);
-    let found = join_all(candidates.iter().map(|node| doors_of(node))).await;
-    for (node, found) in candidates.iter().zip(found) {
-        match found {
-            Ok(found) => doors.extend(found),
+    let resolved = join_all(candidates.iter().map(|node| doors_of(node))).await;
+    for (node, resolved) in candidates.iter().zip(resolved) {
+        match resolved {
+            Ok(resolved) => endpoints.extend(resolved),
             Err(fault) if node.uuid == context.config.node => return Err(fault),
             Err(fault) => {
                 let fault = fault.one_line();
@@ -153,7 +154,7 @@ async fn issue(
             }
         }
     }
-    let shown_to = doors.iter().map(|door| door.node.into()).collect();
+    let shown_to = endpoints.iter().map(|endpoint| endpoint.node.into()).collect();
     let record = JoinTokenRecord { shown_to, ..record };
     let state = context.state();
     let Some(signing) = &state.trust.signing else {
@@ -162,13 +163,14 @@ async fn issue(
     let fingerprint: Fingerprint = signing.fingerprint.parse().map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "read the authority's fingerprint", &error)
     })?;
-    let token = JoinToken::new(fingerprint, secret, doors).map_err(|error| {
+    let token = JoinToken::new(fingerprint, secret, endpoints).map_err(|error| {
         Fault::from_error(FaultCode::EnvironmentError, "make a join token", &error)
     })?;
     let expires = record.expires;
     let address = state.nodes.get(&record.node).map(|node| node.address.clone());
-    let mut same = state.tokens.values().filter(|old| old.node_name == record.node_name);
-    let replaces = same.any(|old| old.redeemed_by.is_none() && !old.has_expired(context.now()));
+    let mut same_node = state.tokens.values().filter(|old| old.node_name == record.node_name);
+    let replaces =
+        same_node.any(|old| old.redeemed_by.is_none() && !old.has_expired(context.now()));
     let deltas = vec![ConfigDelta::TokenIssue(record)];
     context.commit_asked(Command::Config { reign: context.reign, deltas }).await?;
     Ok(TokenIssued { token: token.to_string(), expires, address, replaces })
@@ -204,21 +206,21 @@ impl Handler<Join> for ClusterActor {
         };
         // An identical request comes from the same node, whose reply may have been lost.
         let key_hash = hex(&Sha256::digest(&csr));
-        let decided = check_joiner(&token.node_name, levels, state.level)
+        let decision = check_joiner(&token.node_name, levels, state.level)
             .and_then(|()| check_kept(&state, token, keeps))
             .and_then(|()| admission(&state, token, &key_hash, self.context.now()));
         let until = ctx.delivery().deadline - ANSWER_BEFORE;
-        let joiner = Joiner { node: token.node, csr, until, reply };
-        match decided {
-            Err(fault) => joiner.reply.send(Err(fault)),
-            Ok(Admission::Done) => self.answer_joiner(joiner, None, ctx),
+        let request = Joiner { node: token.node, csr, until, reply };
+        match decision {
+            Err(fault) => request.reply.send(Err(fault)),
+            Ok(Admission::Done) => self.answer_joiner(request, None, ctx),
             Ok(Admission::Waits(job)) if self.n_waiting_for(job) >= WAITING_MAX => {
-                joiner.reply.send(Err(in_use(&format!("job {job}"), &token.node_name)));
+                request.reply.send(Err(in_use(&format!("job {job}"), &token.node_name)));
             }
-            Ok(Admission::Waits(job)) => self.answer_joiner_after(job, joiner, ctx),
+            Ok(Admission::Waits(job)) => self.answer_joiner_after(job, request, ctx),
             Ok(Admission::New) => {
-                let present = state.nodes.get(&token.node).filter(|_| is_address_guessed);
-                let address = present.map_or(address, |node| node.address.clone());
+                let existing = state.nodes.get(&token.node).filter(|_| is_address_guessed);
+                let address = existing.map_or(address, |node| node.address.clone());
                 let op = NodeAdd {
                     node_name: token.node_name.clone(),
                     node_uuid: token.node,
@@ -232,7 +234,7 @@ impl Handler<Join> for ClusterActor {
                 let priority = token.priority;
                 let reason = token.reason.clone();
                 let common = OpCommon { priority, reason, ..OpCommon::default() };
-                self.add_joiner(op, common, joiner, ctx);
+                self.add_joiner(op, common, request, ctx);
             }
         }
     }
@@ -253,45 +255,45 @@ impl ClusterActor {
         &mut self,
         op: NodeAdd,
         common: OpCommon,
-        joiner: Joiner,
+        request: Joiner,
         ctx: &mut Context<Self>,
     ) {
         if let Err(fault) = gantry_ops::arguments(&op.clone().into()) {
-            return joiner.reply.send(Err(fault));
+            return request.reply.send(Err(fault));
         }
         let secret_hash = op.secret_hash.clone();
         if !self.joining.insert(secret_hash.clone()) {
-            return joiner.reply.send(Err(in_use("another request", &op.node_name)));
+            return request.reply.send(Err(in_use("another request", &op.node_name)));
         }
-        let request = RequestId(ctx.system().platform().random_uuid());
+        let request_id = RequestId(ctx.system().platform().random_uuid());
         let job = NewJob { ops: vec![OpRequest { op: op.into(), common }] };
-        self.submit(request, vec![job], ctx, move |actor, submitted, ctx| {
+        self.submit(request_id, vec![job], ctx, move |actor, submitted, ctx| {
             actor.joining.remove(&secret_hash);
             match submitted.map(|ids| ids.first().copied()) {
-                Ok(Some(job)) => actor.answer_joiner_after(job, joiner, ctx),
+                Ok(Some(job)) => actor.answer_joiner_after(job, request, ctx),
                 Ok(None) => {
                     let text = "the job got no id";
-                    joiner.reply.send(Err(Fault::new(FaultCode::InternalError, text)));
+                    request.reply.send(Err(Fault::new(FaultCode::InternalError, text)));
                 }
-                Err(fault) => joiner.reply.send(Err(fault)),
+                Err(fault) => request.reply.send(Err(fault)),
             }
         });
     }
 
-    fn answer_joiner_after(&mut self, job: JobId, joiner: Joiner, ctx: &mut Context<Self>) {
-        cancel_unless_begun(job, joiner.until, ctx);
+    fn answer_joiner_after(&mut self, job: JobId, request: Joiner, ctx: &mut Context<Self>) {
+        cancel_unless_begun(job, request.until, ctx);
         self.on_job_end(
             job,
             Box::new(move |actor, record, ctx| {
-                actor.answer_joiner(joiner, failure_of(record), ctx);
+                actor.answer_joiner(request, failure_of(record), ctx);
             }),
         );
     }
 
-    fn answer_joiner(&self, joiner: Joiner, failure: Option<Fault>, ctx: &mut Context<Self>) {
-        let Joiner { node, csr, reply, .. } = joiner;
-        let welcome = welcome(self.context.clone(), node, csr, failure);
-        ctx.spawn_then(welcome, move |_, joined, _| reply.send(joined));
+    fn answer_joiner(&self, request: Joiner, failure: Option<Fault>, ctx: &mut Context<Self>) {
+        let Joiner { node, csr, reply, .. } = request;
+        let building = welcome(self.context.clone(), node, csr, failure);
+        ctx.spawn_then(building, move |_, joined, _| reply.send(joined));
     }
 }
 
@@ -299,15 +301,14 @@ impl ClusterActor {
 /// stored.
 fn check_lengths(request: &Join) -> Result<(), Fault> {
     let Join { secret, csr, address, .. } = request;
-    let wrong = |text| Err(Fault::new(FaultCode::WrongInput, text));
+    let invalid = |text| Err(Fault::new(FaultCode::WrongInput, text));
     if secret.len() != SECRET_BYTES {
-        return wrong(format!("secret must have {SECRET_BYTES} bytes, not {}", secret.len()));
+        return invalid(format!("secret must have {SECRET_BYTES} bytes, not {}", secret.len()));
     }
-    let limited =
-        [("csr", csr.len(), CSR_BYTES_MAX), ("address", address.len(), ADDRESS_BYTES_MAX)];
-    match limited.into_iter().find(|(_, bytes, max)| bytes > max) {
+    let limits = [("csr", csr.len(), CSR_BYTES_MAX), ("address", address.len(), ADDRESS_BYTES_MAX)];
+    match limits.into_iter().find(|(_, bytes, max)| bytes > max) {
         Some((field, bytes, max)) => {
-            wrong(format!("{field} must have at most {max} bytes, not {bytes}"))
+            invalid(format!("{field} must have at most {max} bytes, not {bytes}"))
         }
         None => Ok(()),
     }
@@ -355,13 +356,13 @@ fn in_use(by: &str, node: &NodeName) -> Fault {
 
 /// A job that waits for the big lock blocks all others. If the node has stopped waiting, the job is
 /// useless, and it would use up the token for a key that no longer exists.
-fn cancel_unless_begun(job: JobId, until: Instant, ctx: &mut Context<ClusterActor>) {
-    ctx.spawn_then(tokio::time::sleep_until(until), move |actor, (), ctx| {
+fn cancel_unless_begun(job: JobId, deadline: Instant, ctx: &mut Context<ClusterActor>) {
+    ctx.spawn_then(tokio::time::sleep_until(deadline), move |actor, (), ctx| {
         if actor.context.state().unfinished.contains(&job) {
             let cluster = ctx.system().actor_ref::<CancelJob>(cluster_path());
             // A job that has started finishes soon, and the node then gets its result.
-            let asked = cluster.ask(CancelJob { job, kill: false }, ANSWER_BEFORE);
-            ctx.spawn_then(asked, |_, _, _| ());
+            let canceling = cluster.ask(CancelJob { job, kill: false }, ANSWER_BEFORE);
+            ctx.spawn_then(canceling, |_, _, _| ());
         }
     });
 }
@@ -372,15 +373,15 @@ fn cancel_unless_begun(job: JobId, until: Instant, ctx: &mut Context<ClusterActo
 fn check_kept(
     state: &ClusterState,
     token: &JoinTokenRecord,
-    keeps: Option<(ClusterUuid, NodeUuid)>,
+    existing: Option<(ClusterUuid, NodeUuid)>,
 ) -> Result<(), Fault> {
-    let Some((cluster, kept)) = keeps else { return Ok(()) };
+    let Some((cluster, previous_node)) = existing else { return Ok(()) };
     let is_ours = state.cluster.as_ref().is_some_and(|ours| ours.uuid == cluster);
-    if is_ours && kept != token.node && !state.nodes.contains_key(&kept) {
+    if is_ours && previous_node != token.node && !state.nodes.contains_key(&previous_node) {
         return Ok(());
     }
     let name = &token.node_name;
-    let text = match (kept == token.node, &token.readd) {
+    let text = match (previous_node == token.node, &token.readd) {
         (true, Some(_)) => return Ok(()),
         (true, None) => format!("node {name} has already joined with this token"),
         (false, _) => format!("the join token is for a different node, {name}"),

@@ -30,10 +30,10 @@ const LEVEL_EVERY: Duration = Duration::from_secs(10);
 impl ClusterActor {
     /// Raises the level as far as possible, now and then periodically while this actor runs.
     pub(super) fn raise_level(&self, ctx: &mut Context<Self>) {
-        ctx.spawn_then(raise(self.context.clone()), |actor, standing, ctx| {
-            if standing != actor.level {
-                tell(&standing);
-                actor.level = standing;
+        ctx.spawn_then(raise(self.context.clone()), |actor, status, ctx| {
+            if status != actor.level {
+                tell(&status);
+                actor.level = status;
             }
             ctx.after(LEVEL_EVERY, |actor, ctx| actor.raise_level(ctx)).detach();
         });
@@ -45,8 +45,8 @@ impl ClusterActor {
     }
 }
 
-fn tell(standing: &LevelStanding) {
-    let LevelStanding { level, newest, held_by } = standing;
+fn tell(status: &LevelStanding) {
+    let LevelStanding { level, newest, held_by } = status;
     if held_by.is_empty() {
         tracing::info!(level, "all nodes that hold the log support the state level");
     } else {
@@ -57,32 +57,32 @@ fn tell(standing: &LevelStanding) {
 
 async fn raise(context: MasterContext) -> LevelStanding {
     loop {
-        let known = context.store.survey_levels().await;
+        let supported = context.store.survey_levels().await;
         let state = context.state();
-        let LevelDecision::Raise { to } = next(state.level, &known) else {
-            return standing(&state, &known);
+        let LevelDecision::Raise { to } = next(state.level, &supported) else {
+            return standing(&state, &supported);
         };
         match context.commit(Command::RaiseLevel { reign: context.reign, to }).await {
             Ok(_) => tracing::info!(to, "the state level was raised"),
             Err(fault) => {
                 tracing::warn!(to, fault = fault.one_line(), "the state level was not raised");
-                return standing(&state, &known);
+                return standing(&state, &supported);
             }
         }
     }
 }
 
-fn standing(state: &ClusterState, known: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelStanding {
+fn standing(state: &ClusterState, supported: &BTreeMap<NodeUuid, Option<Levels>>) -> LevelStanding {
     let level = state.level;
-    let newest = known.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
-    let by = match next(level, known) {
+    let newest = supported.values().flatten().map(|levels| levels.newest).max().unwrap_or(level);
+    let blockers = match next(level, supported) {
         LevelDecision::Held { by, .. } => by,
         LevelDecision::Raise { .. } | LevelDecision::Newest => Vec::new(),
     };
-    let held_by = by.into_iter().map(|node| LevelHolder {
+    let held_by = blockers.into_iter().map(|node| LevelHolder {
         node,
         name: state.nodes.get(&node).map(|node| node.name.clone()),
-        knows: known.get(&node).copied().flatten(),
+        knows: supported.get(&node).copied().flatten(),
     });
     LevelStanding { level, newest, held_by: held_by.collect() }
 }

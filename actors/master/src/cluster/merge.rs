@@ -37,7 +37,13 @@ impl Handler<HandOver> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let HandOver { successor, expected, epochs } = message;
-        if self.context.state().successor.as_ref().is_some_and(|it| it.uuid == successor.uuid) {
+        if self
+            .context
+            .state()
+            .successor
+            .as_ref()
+            .is_some_and(|current| current.uuid == successor.uuid)
+        {
             return reply.send(Ok(()));
         }
         let deltas = vec![ConfigDelta::ClusterHandOver { successor, expected, epochs }];
@@ -52,21 +58,21 @@ impl Handler<Merge> for ClusterActor {
         reply: Reply<Result<MergeReport, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let place = match self.questions.admit(ctx.delivery()) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(ctx.delivery()) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
-        let until = ctx.delivery().deadline;
+        let deadline = ctx.delivery().deadline;
         let merging = async move {
-            let turn = place.plan().await;
+            let permit = slot.plan().await;
             let state = with_open_secrets(&context).await?;
             let now = context.now();
-            let is_dry = message.dry_run;
+            let is_dry_run = message.dry_run;
             let plan = move || merge::plan(&state, &message, now);
             let (report, mut deltas) =
-                turn.compute(&context, ("plan a merge", until), plan).await??;
-            if !is_dry && report.conflicts.is_empty() {
+                permit.compute(&context, "plan a merge", deadline, plan).await??;
+            if !is_dry_run && report.conflicts.is_empty() {
                 let mut sealed = Vec::new();
                 for delta in &mut deltas {
                     sealed.extend(seal_secrets(&context, delta).await?);

@@ -152,14 +152,14 @@ impl ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         self.grants.insert(job, (answer, granted));
-        self.scheduler.unblocked(job);
+        self.scheduler.mark_unblocked(job);
         self.begin_jobs(ctx);
     }
 
     /// Records what a job waits for; `None` means that it continues.
-    pub(crate) fn job_waits(&mut self, job: JobId, what: Option<WaitReason>) {
-        match what {
-            Some(what) => self.waits.insert(job, what),
+    pub(crate) fn job_waits(&mut self, job: JobId, reason: Option<WaitReason>) {
+        match reason {
+            Some(reason) => self.waits.insert(job, reason),
             None => self.waits.remove(&job),
         };
     }
@@ -202,8 +202,8 @@ impl ClusterActor {
         let running_max =
             state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;
         for job in self.scheduler.continuing(running_max) {
-            if let Some((answer, granted)) = self.grants.remove(&job) {
-                answer.send(Ok(granted));
+            if let Some((reply, granted)) = self.grants.remove(&job) {
+                reply.send(Ok(granted));
             }
         }
         for job in self.scheduler.next(&state, running_max) {
@@ -213,7 +213,8 @@ impl ClusterActor {
 
     fn begin_job(&self, job: JobId, ctx: &Context<Self>) {
         let context = self.context.clone();
-        let masters = (ctx.local(), self.locks.clone());
+        let cluster = ctx.local();
+        let locks = self.locks.clone();
         let host = self.context.state().jobs.get(&job).and_then(|job| host_for(&context, job));
         let trace = self.traces.get(&job).copied();
         let placed_before = Arc::default();
@@ -222,8 +223,10 @@ impl ClusterActor {
         let spawned = ctx.system().spawn(job_path(job), options, move || {
             JobActor::new(
                 context.clone(),
-                masters.clone(),
-                (job, trace),
+                cluster.clone(),
+                locks.clone(),
+                job,
+                trace,
                 Arc::clone(&placed_before),
                 host,
             )
@@ -233,8 +236,8 @@ impl ClusterActor {
         }
     }
 
-    fn on_job_end(&mut self, job: JobId, then: OnEnd) {
-        self.on_end.entry(job).or_default().push(then);
+    fn on_job_end(&mut self, job: JobId, callback: OnEnd) {
+        self.on_end.entry(job).or_default().push(callback);
     }
 
     /// The number of callbacks that wait for the end of a job.
@@ -323,7 +326,7 @@ impl Actor for ClusterActor {
         self.expect_reports(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);
-        self.watch_health(Default::default(), ctx);
+        self.watch_health(Default::default(), std::time::Duration::ZERO, ctx);
         self.run_backup_rounds(Default::default(), ctx);
         self.raise_level(ctx);
         self.begin_jobs(ctx);

@@ -52,7 +52,7 @@ impl Handler<PlanJob> for ClusterActor {
             .context
             .believed_state()
             .and_then(|state| Ok((state, self.questions.admit(ctx.delivery())?)));
-        let (state, place) = match checked {
+        let (state, slot) = match checked {
             Ok(checked) => checked,
             Err(fault) => return reply.send(Err(fault)),
         };
@@ -60,11 +60,11 @@ impl Handler<PlanJob> for ClusterActor {
         let until = ctx.delivery().deadline;
         let may_submit = !is_looker(ctx.delivery());
         let planning = async move {
-            let turn = place.plan().await;
+            let permit = slot.plan().await;
             if !reply.is_wanted() {
                 return;
             }
-            let planner = Planner { context, turn, until, may_submit, now: state };
+            let planner = Planner { context, permit, until, may_submit, now: state };
             reply.send(planner.plan(job).await);
         };
         ctx.spawn_then(planning, |_, (), _| {});
@@ -73,7 +73,7 @@ impl Handler<PlanJob> for ClusterActor {
 
 struct Planner<'a> {
     context: MasterContext,
-    turn: Turn<'a>,
+    permit: Turn<'a>,
     until: Instant,
     may_submit: bool,
     /// The current configuration. A read-only client may query nodes only about what it contains.
@@ -82,13 +82,13 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     async fn plan(&self, mut job: NewJob) -> Result<JobPlan, Fault> {
-        let now = self.now.clone();
-        let checked = move || {
-            complete_names(&mut job, &now)?;
-            check(&job, now.level)?;
+        let state = self.now.clone();
+        let validate = move || {
+            complete_names(&mut job, &state)?;
+            check(&job, state.level)?;
             Ok::<NewJob, Fault>(job)
         };
-        let job = self.turn.compute(&self.context, ("plan", self.until), checked).await??;
+        let job = self.permit.compute(&self.context, "plan", self.until, validate).await??;
         let mut state = Arc::new(ClusterState::clone(&self.now));
         let mut ops: Vec<OpPlan> = Vec::with_capacity(job.ops.len());
         let mut n_steps = 0;
@@ -115,10 +115,10 @@ impl Planner<'_> {
             Ok((locks(op, state)?, gantry_ops::facts(op, state)?))
         };
         let (locks, queries) = self.compute(&op, &state, ask).await?;
-        let (foreseen, queries) = without_traces(queries);
+        let (stubbed, queries) = without_traces(queries);
         check_queries(&queries, &self.now, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
-        facts.answers.extend(foreseen);
+        facts.answers.extend(stubbed);
         for _ in 0..gantry_ops::more_rounds(&op) {
             let known = facts.clone();
             let ask_more = move |op: &OpCode, state: &ClusterState| {
@@ -140,7 +140,7 @@ impl Planner<'_> {
     ) -> Result<T, Fault> {
         let op = Arc::clone(op);
         let state = Arc::clone(state);
-        self.turn.compute(&self.context, ("plan", self.until), move || ask(&op, &state)).await?
+        self.permit.compute(&self.context, "plan", self.until, move || ask(&op, &state)).await?
     }
 }
 
@@ -153,11 +153,11 @@ fn decide(
     let record = gantry_ops::check(op, before, facts).map_err(as_prerequisite)?;
     let steps = gantry_ops::course(op, &record)?;
     // Many nodes are asked for their hook scripts; those that have any appear in the steps.
-    let matters = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
-    let asked = facts.answers.iter().filter(|(_, query, _)| matters(query));
-    let asked = asked.map(|(node, _, _)| *node);
-    let acted = steps.iter().filter_map(|step| node_of(&step.act));
-    let nodes: BTreeSet<NodeUuid> = asked.chain(acted).collect();
+    let is_relevant = |query: &FactQuery| !matches!(query, FactQuery::Hooks { .. });
+    let queried = facts.answers.iter().filter(|(_, query, _)| is_relevant(query));
+    let queried = queried.map(|(node, _, _)| *node);
+    let changed = steps.iter().filter_map(|step| node_of(&step.act));
+    let nodes: BTreeSet<NodeUuid> = queried.chain(changed).collect();
     let mut after = before.clone();
     for step in &steps {
         projection::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
@@ -201,9 +201,9 @@ fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Querie
 
 /// A client that may not submit jobs can query nodes only about the `current` configuration.
 /// Otherwise it could choose which programs the nodes run and which files they open.
-fn check_queries(queries: &Queries, now: &ClusterState, may_submit: bool) -> Result<(), Fault> {
-    let refused = queries.iter().find_map(|(_, query)| chosen(query, now));
-    match refused.filter(|_| !may_submit) {
+fn check_queries(queries: &Queries, current: &ClusterState, may_submit: bool) -> Result<(), Fault> {
+    let forbidden = queries.iter().find_map(|(_, query)| chosen(query, current));
+    match forbidden.filter(|_| !may_submit) {
         None => Ok(()),
         Some(what) => {
             let text = format!("a plan with {what} needs the right to submit jobs");
@@ -213,7 +213,7 @@ fn check_queries(queries: &Queries, now: &ClusterState, may_submit: bool) -> Res
 }
 
 /// Describes the part of a query that comes from the client and not from the configuration, if any.
-fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
+fn chosen(query: &FactQuery, current: &ClusterState) -> Option<&'static str> {
     match query {
         FactQuery::Node
         | FactQuery::BootId
@@ -230,12 +230,13 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::Exports
         | FactQuery::Hooks { .. } => None,
         FactQuery::CanRun(spec) => {
-            let none = HvOverrides::none(spec.hvparams.kind());
-            let stored =
-                now.cluster.as_ref().map(|cluster| match now.instances.get(&spec.instance) {
+            let no_overrides = HvOverrides::none(spec.hvparams.kind());
+            let stored = current.cluster.as_ref().map(|cluster| {
+                match current.instances.get(&spec.instance) {
                     Some(instance) => cluster.hvparams_of(instance),
-                    None => none.over(&cluster.hvparams),
-                });
+                    None => no_overrides.over(&cluster.hvparams),
+                }
+            });
             (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")
         }
         FactQuery::StorageRoom { .. } => Some("a pool for disks"),
@@ -312,8 +313,8 @@ mod tests {
     fn a_plan_leaves_no_socket_on_a_node() {
         let node = NodeUuid(Uuid::nil());
         let queries = vec![(node, FactQuery::Node), (node, FactQuery::DelaySocket)];
-        let (foreseen, asked) = without_traces(queries);
-        assert_eq!(asked, [(node, FactQuery::Node)]);
-        assert!(matches!(foreseen.as_slice(), [(_, FactQuery::DelaySocket, _)]), "{foreseen:?}");
+        let (stubbed, remaining) = without_traces(queries);
+        assert_eq!(remaining, [(node, FactQuery::Node)]);
+        assert!(matches!(stubbed.as_slice(), [(_, FactQuery::DelaySocket, _)]), "{stubbed:?}");
     }
 }

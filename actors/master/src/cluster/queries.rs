@@ -51,14 +51,14 @@ impl Handler<QueryTable> for ClusterActor {
         if !shows_nodes || !self.awaits_reports() {
             return self.answer_table(message, reply, &delivery, ctx);
         }
-        let place = match self.questions.admit(&delivery) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(&delivery) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let left = (self.began + REPORTS_WAIT)
+        let remaining = (self.began + REPORTS_WAIT)
             .saturating_duration_since(self.context.system.platform().clock().now());
-        ctx.spawn_then(tokio::time::sleep(left), move |actor, (), ctx| {
-            drop(place);
+        ctx.spawn_then(tokio::time::sleep(remaining), move |actor, (), ctx| {
+            drop(slot);
             actor.answer_table(message, reply, &delivery, ctx);
         });
     }
@@ -83,14 +83,14 @@ impl ClusterActor {
             },
             _ => None,
         };
-        let looks_elsewhere = match message.resource {
+        let needs_more_data = match message.resource {
             _ if message.at.is_some() => true,
             Resource::Lock => true,
             Resource::Job => wants_history(&message, &state),
             Resource::Instance | Resource::Node | Resource::Cluster => false,
             Resource::Group | Resource::Network | Resource::Filter => false,
         };
-        let is_quick = !looks_elsewhere && asked(&message).n_values(&state) <= QUICK_VALUES_MAX;
+        let is_inline = !needs_more_data && asked(&message).n_values(&state) <= QUICK_VALUES_MAX;
         let jobs = match message.resource {
             Resource::Job => self.live.clone(),
             _ => BTreeMap::new(),
@@ -98,7 +98,7 @@ impl ClusterActor {
         let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
         let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
         let picture = Arc::clone(&self.picture);
-        let view = View {
+        let inputs = View {
             caveat,
             state,
             past: None,
@@ -108,17 +108,17 @@ impl ClusterActor {
             archived: Vec::new(),
             locks: Vec::new(),
         };
-        if is_quick {
-            return reply.send(view.table(&message));
+        if is_inline {
+            return reply.send(inputs.table(&message));
         }
         let context = self.context.clone();
         let locks = self.locks.clone();
         let completing = async move {
-            let view = view.completed(&context, &locks, &message).await?;
-            Ok((view, message))
+            let inputs = inputs.completed(&context, &locks, &message).await?;
+            Ok((inputs, message))
         };
-        let fill = |(view, message): (View, QueryTable)| view.table(&message);
-        self.answer_in_turn(("fill a table", completing), fill, reply, (delivery, ctx));
+        let fill = |(inputs, message): (View, QueryTable)| inputs.table(&message);
+        self.answer_in_turn("fill a table", completing, fill, reply, delivery, ctx);
     }
 }
 
@@ -157,9 +157,9 @@ impl View {
         match message.resource {
             Resource::Job => self.archived = archived_jobs(context, message).await?,
             Resource::Lock => {
-                let asked = locks.to::<QueryLocks>().ask(QueryLocks {}, ANSWER).await;
+                let rows = locks.to::<QueryLocks>().ask(QueryLocks {}, ANSWER).await;
                 self.locks =
-                    asked.map_err(|error| Fault::from_ask(&error).within("ask for the locks"))?;
+                    rows.map_err(|error| Fault::from_ask(&error).within("ask for the locks"))?;
             }
             Resource::Instance | Resource::Node | Resource::Cluster => {}
             Resource::Group | Resource::Network | Resource::Filter => {}
@@ -217,10 +217,9 @@ impl Handler<SearchTags> for ClusterActor {
         if state.instances.len() + state.nodes.len() <= QUICK_VALUES_MAX {
             return reply.send(Ok(search_tags(&state, &message.pattern)));
         }
-        let look = move |()| Ok(search_tags(&state, &message.pattern));
+        let search = move |()| Ok(search_tags(&state, &message.pattern));
         let delivery = ctx.delivery().clone();
-        let asking = ("look for tags", async { Ok(()) });
-        self.answer_in_turn(asking, look, reply, (&delivery, ctx));
+        self.answer_in_turn("look for tags", async { Ok(()) }, search, reply, &delivery, ctx);
     }
 }
 
@@ -241,8 +240,8 @@ impl Handler<QueryJobs> for ClusterActor {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let place = match self.questions.admit(ctx.delivery()) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(ctx.delivery()) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let found: Vec<Result<(Arc<JobRecord>, JobStatus), JobId>> = message
@@ -255,7 +254,7 @@ impl Handler<QueryJobs> for ClusterActor {
             .collect();
         let context = self.context.clone();
         let reading = async move {
-            let _turn = place.turn().await;
+            let _permit = slot.turn().await;
             let mut jobs = Vec::with_capacity(found.len());
             for job in found {
                 jobs.push(match job {
@@ -284,29 +283,31 @@ impl ClusterActor {
     /// Awaits `fetch`, runs `answer` on its result on the query pool, and sends the reply.
     fn answer_in_turn<F: Send + 'static, T: Send + 'static>(
         &self,
-        (name, asking): (&'static str, impl Future<Output = Result<F, Fault>> + 'static),
+        name: &'static str,
+        fetch: impl Future<Output = Result<F, Fault>> + 'static,
         answer: impl FnOnce(F) -> Result<T, Fault> + Send + 'static,
         reply: Reply<Result<T, Fault>>,
-        (delivery, ctx): (&Delivery, &mut Context<Self>),
+        delivery: &Delivery,
+        ctx: &mut Context<Self>,
     ) {
-        let place = match self.questions.admit(delivery) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(delivery) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
-        let until = delivery.deadline;
+        let deadline = delivery.deadline;
         let answering = async move {
-            let turn = place.turn().await;
+            let permit = slot.turn().await;
             if !reply.is_wanted() {
                 return;
             }
-            let found = match asking.await {
-                Ok(found) => found,
+            let input = match fetch.await {
+                Ok(input) => input,
                 Err(fault) => return reply.send(Err(fault)),
             };
             // Reply from the pool: encoding a long list takes as long as building it.
-            let answer = move || reply.send(answer(found));
-            if let Err(fault) = turn.compute(&context, (name, until), answer).await {
+            let answer = move || reply.send(answer(input));
+            if let Err(fault) = permit.compute(&context, name, deadline, answer).await {
                 tracing::warn!(fault = fault.one_line(), "a query was not answered");
             }
         };
@@ -341,8 +342,8 @@ fn is_elsewhere(name: &str, state: &ClusterState) -> Option<JobId> {
 }
 
 fn wants_archived(message: &QueryTable) -> bool {
-    let looks_at = message.filter.as_ref().is_some_and(|filter| filter.looks_at(ARCHIVED));
-    message.archived || looks_at || message.fields.iter().any(|field| field == ARCHIVED)
+    let is_in_filter = message.filter.as_ref().is_some_and(|filter| filter.looks_at(ARCHIVED));
+    message.archived || is_in_filter || message.fields.iter().any(|field| field == ARCHIVED)
 }
 
 /// Reads the archived jobs for a list: the named ones, or else the newest if they are requested.
@@ -400,7 +401,7 @@ impl Handler<QueryCluster> for ClusterActor {
             let (past, _) = super::events::before(&context, &context.state(), revision).await?;
             Ok(as_it_was(info?, &past))
         };
-        self.answer_in_turn(("read the history", reading), Ok, reply, (&delivery, ctx));
+        self.answer_in_turn("read the history", reading, Ok, reply, &delivery, ctx);
     }
 }
 
@@ -423,11 +424,11 @@ impl ClusterActor {
         else {
             return false;
         };
-        let is_here =
+        let is_connected =
             |node: NodeUuid| node == self.context.config.node || link.is_connected(node.into());
         let state = self.context.state();
         let mut nodes = state.nodes.values().filter(|node| !node.offline && !node.witness);
-        nodes.any(|node| self.picture.node(node.uuid).is_none() && is_here(node.uuid))
+        nodes.any(|node| self.picture.node(node.uuid).is_none() && is_connected(node.uuid))
     }
 
     /// Gives the nodes some time for their first report.
@@ -451,8 +452,8 @@ impl ClusterActor {
     fn unheard(&self, state: &ClusterState) -> Vec<String> {
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);
-        let unheard = nodes.filter(|node| self.picture.awaits(node.uuid));
-        unheard.map(|node| node.name.to_string()).collect()
+        let unreported = nodes.filter(|node| self.picture.awaits(node.uuid));
+        unreported.map(|node| node.name.to_string()).collect()
     }
 
     fn info(&self) -> Result<ClusterInfo, Fault> {
@@ -492,19 +493,20 @@ impl Handler<QueryActors> for ClusterActor {
         reply: Reply<Result<Vec<ActorRow>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let place = match self.questions.admit(ctx.delivery()) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(ctx.delivery()) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let state = self.context.state();
         let asking = async move {
-            let _turn = place.turn().await;
+            let _permit = slot.turn().await;
             let ask = |node: &Arc<Node>| {
-                let (node, to) = (Arc::clone(node), node_path(node.uuid));
-                let asked = context.system.remote::<QueryActors>(node.uuid.into(), to);
-                let asked = asked.ask(QueryActors {}, ANSWER);
-                async move { (node, asked.await) }
+                let node = Arc::clone(node);
+                let path = node_path(node.uuid);
+                let agent = context.system.remote::<QueryActors>(node.uuid.into(), path);
+                let request = agent.ask(QueryActors {}, ANSWER);
+                async move { (node, request.await) }
             };
             futures_util::future::join_all(state.nodes.values().map(ask)).await
         };
@@ -512,7 +514,7 @@ impl Handler<QueryActors> for ClusterActor {
             let mut rows = Vec::new();
             for (node, answer) in answers {
                 match answer {
-                    Ok(Ok(of_node)) => rows.extend(of_node.into_iter().map(|mut row| {
+                    Ok(Ok(node_rows)) => rows.extend(node_rows.into_iter().map(|mut row| {
                         row.node = node.name.to_string();
                         row
                     })),

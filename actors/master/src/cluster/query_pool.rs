@@ -80,14 +80,14 @@ struct Queue {
 
 struct OfAsker {
     n_questions: usize,
-    turn: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// A slot in a queue, released on drop.
 pub(super) struct Place {
     queue: Arc<Queue>,
     asker: Asker,
-    turn: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Permission for a query to run now.
@@ -130,28 +130,28 @@ impl Queue {
     }
 
     fn admit(self: &Arc<Self>, asker: Asker) -> Option<Place> {
-        let mut askers = self.askers.lock().unwrap_or_else(PoisonError::into_inner);
-        let n_all: usize = askers.values().map(|of| of.n_questions).sum();
-        let of_asker = askers.get(&asker).map_or(0, |of| of.n_questions);
-        if n_all >= OF_ALL_MAX || of_asker >= OF_ASKER_MAX {
+        let mut clients = self.askers.lock().unwrap_or_else(PoisonError::into_inner);
+        let n_total: usize = clients.values().map(|entry| entry.n_questions).sum();
+        let n_own = clients.get(&asker).map_or(0, |entry| entry.n_questions);
+        if n_total >= OF_ALL_MAX || n_own >= OF_ASKER_MAX {
             return None;
         }
-        let of_asker = askers.entry(asker).or_insert_with(|| OfAsker {
+        let entry = clients.entry(asker).or_insert_with(|| OfAsker {
             n_questions: 0,
-            turn: Arc::new(Semaphore::new(self.limits.of_asker)),
+            permits: Arc::new(Semaphore::new(self.limits.of_asker)),
         });
-        of_asker.n_questions += 1;
-        Some(Place { queue: Arc::clone(self), asker, turn: Arc::clone(&of_asker.turn) })
+        entry.n_questions += 1;
+        Some(Place { queue: Arc::clone(self), asker, permits: Arc::clone(&entry.permits) })
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut askers = self.queue.askers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(of_asker) = askers.get_mut(&self.asker) {
-            of_asker.n_questions -= 1;
-            if of_asker.n_questions == 0 {
-                askers.remove(&self.asker);
+        let mut clients = self.queue.askers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(entry) = clients.get_mut(&self.asker) {
+            entry.n_questions -= 1;
+            if entry.n_questions == 0 {
+                clients.remove(&self.asker);
             }
         }
     }
@@ -160,13 +160,13 @@ impl Drop for Place {
 impl Place {
     /// Waits until the client may run another query.
     pub(super) async fn turn(&self) -> Turn<'_> {
-        Turn { queue: &self.queue, _own: permit(&self.turn).await, _plan: None }
+        Turn { queue: &self.queue, _own: permit(&self.permits).await, _plan: None }
     }
 
     /// Waits until the client may run another query and the queue may run another plan.
     pub(super) async fn plan(&self) -> Turn<'_> {
-        let turn = self.turn().await;
-        Turn { _plan: Some(permit(&self.queue.plans).await), ..turn }
+        let query_permit = self.turn().await;
+        Turn { _plan: Some(permit(&self.queue.plans).await), ..query_permit }
     }
 }
 
@@ -175,19 +175,20 @@ impl Turn<'_> {
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         context: &MasterContext,
-        (name, until): (&'static str, Instant),
+        name: &'static str,
+        deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Fault> {
-        let _computed = permit(&self.queue.computed).await;
+        let _permit = permit(&self.queue.computed).await;
         let platform = context.system.platform();
         let path = cluster_path();
-        let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), until, work);
+        let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), deadline, work);
         done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
     }
 }
 
 async fn permit(semaphore: &Semaphore) -> SemaphorePermit<'_> {
-    semaphore.acquire().await.expect("it is never closed")
+    semaphore.acquire().await.expect("the semaphore is never closed")
 }
 
 #[cfg(test)]
@@ -201,31 +202,30 @@ mod tests {
     }
 
     #[test]
-    fn nobody_takes_all_places_and_those_who_only_look_none_of_the_others() {
-        let questions = Questions::default();
-        let greedy = take_all(&questions.lookers, 1000);
+    fn queue_slots_are_limited_per_client_and_readers_cannot_block_writers() {
+        let pool = Questions::default();
+        let greedy = take_all(&pool.lookers, 1000);
         assert_eq!(greedy.len(), OF_ASKER_MAX);
-        assert!(questions.lookers.admit(Asker::User(1001)).is_some());
-        let crowd: Vec<_> =
-            (1001..1100).flat_map(|uid| take_all(&questions.lookers, uid)).collect();
-        assert_eq!(greedy.len() + crowd.len(), OF_ALL_MAX);
-        assert!(questions.lookers.admit(Asker::User(2000)).is_none());
-        assert!(questions.others.admit(Asker::User(0)).is_some());
-        drop((greedy, crowd));
-        assert!(questions.lookers.askers.lock().expect("sound").is_empty());
+        assert!(pool.lookers.admit(Asker::User(1001)).is_some());
+        let others: Vec<_> = (1001..1100).flat_map(|uid| take_all(&pool.lookers, uid)).collect();
+        assert_eq!(greedy.len() + others.len(), OF_ALL_MAX);
+        assert!(pool.lookers.admit(Asker::User(2000)).is_none());
+        assert!(pool.others.admit(Asker::User(0)).is_some());
+        drop((greedy, others));
+        assert!(pool.lookers.askers.lock().expect("not poisoned").is_empty());
     }
 
     #[tokio::test]
-    async fn who_asks_much_waits_for_himself() {
-        let questions = Questions::default();
-        let place = |uid| questions.lookers.admit(Asker::User(uid)).expect("a place");
-        let first = place(1000);
-        let second = place(1000);
-        let other = place(1001);
-        let turn = first.plan().now_or_never().expect("nobody is before it");
+    async fn a_client_waits_only_for_its_own_queries() {
+        let pool = Questions::default();
+        let admit = |uid| pool.lookers.admit(Asker::User(uid)).expect("a free slot");
+        let first = admit(1000);
+        let second = admit(1000);
+        let other = admit(1001);
+        let running = first.plan().now_or_never().expect("no query is ahead of it");
         assert!(second.plan().now_or_never().is_none());
         assert!(other.plan().now_or_never().is_some());
-        drop(turn);
+        drop(running);
         assert!(second.plan().now_or_never().is_some());
     }
 }

@@ -32,7 +32,11 @@ impl Handler<QueryStamp> for ClusterActor {
     fn handle(&mut self, _: QueryStamp, reply: Reply<Result<Stamp, Fault>>, _: &mut Context<Self>) {
         let state = self.context.believed_state();
         let reports = self.n_reports;
-        reply.send(state.map(|it| Stamp { reign: it.reign, revision: it.revision, reports }));
+        reply.send(state.map(|state| Stamp {
+            reign: state.reign,
+            revision: state.revision,
+            reports,
+        }));
     }
 }
 
@@ -51,15 +55,15 @@ impl Handler<Report> for ClusterActor {
             return;
         }
         self.sightings.note(&self.context.state(), &message);
-        let is_measurement = self.picture.node(message.node).is_some_and(|it| it.connected)
+        let is_measurement = self.picture.node(message.node).is_some_and(|known| known.connected)
             && message
                 .events
                 .iter()
-                .all(|it| matches!(it, gantry_model::rpc::report::ReportEvent::Info(_)));
-        let picture =
+                .all(|event| matches!(event, gantry_model::rpc::report::ReportEvent::Info(_)));
+        let observed =
             if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
         let node = message.node;
-        reply.send(Ok(picture.report(message)));
+        reply.send(Ok(observed.report(message)));
         if let Some(known) = self.picture.node(node).filter(|known| known.connected) {
             self.context.absences.record_report(node.into(), known.boot);
         }
@@ -83,8 +87,8 @@ impl Handler<ReportLocal> for ClusterActor {
                 format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        for act in self.repaint().acted(node, acts) {
-            let LocalAct { kind, name, epoch, forced, end, .. } = act;
+        for action in self.repaint().acted(node, acts) {
+            let LocalAct { kind, name, epoch, forced, end, .. } = action;
             tracing::warn!(%node, ?kind, instance = %name, %epoch, forced, ?end,
                 "a guest was started or stopped without the master");
         }
@@ -92,8 +96,9 @@ impl Handler<ReportLocal> for ClusterActor {
             Ok(state) => state,
             Err(fault) => return reply.send(Err(fault)),
         };
-        let is_at_home = |id| state.instances.get(&id).is_some_and(|i| i.primary == node);
-        let left = known.into_iter().filter(|(instance, _)| !is_at_home(*instance)).collect();
+        let is_primary_node =
+            |id| state.instances.get(&id).is_some_and(|instance| instance.primary == node);
+        let left = known.into_iter().filter(|(instance, _)| !is_primary_node(*instance)).collect();
         reply.send(Ok(LocalReported { reign: self.context.reign, left }));
     }
 }
@@ -105,19 +110,19 @@ impl Handler<ConfirmMaster> for ClusterActor {
         reply: Reply<Result<NodeName, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let place = match self.questions.admit(ctx.delivery()) {
-            Ok(place) => place,
+        let slot = match self.questions.admit(ctx.delivery()) {
+            Ok(slot) => slot,
             Err(fault) => return reply.send(Err(fault)),
         };
         let context = self.context.clone();
         let confirming = async move {
-            let _place = place;
+            let _slot = slot;
             let confirmed = context.store.read_index(CONFIRM_TIME_MAX).await;
             let attempted = "too few voting nodes are reachable";
             let state = confirmed
                 .map_err(|error| Fault::from_error(FaultCode::NotMaster, attempted, &error))?;
-            let this = state.nodes.get(&context.config.node);
-            this.map(|node| node.name.clone()).ok_or_else(|| {
+            let local_node = state.nodes.get(&context.config.node);
+            local_node.map(|node| node.name.clone()).ok_or_else(|| {
                 Fault::new(FaultCode::NotMaster, "this node is not in the cluster any more")
             })
         };
@@ -138,35 +143,35 @@ pub(super) fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
 impl ClusterActor {
     /// Whether the current message was sent by `node` and that node belongs to the cluster.
     pub(super) fn is_sent_by(&self, node: NodeUuid, ctx: &Context<Self>) -> bool {
-        let is_its_own = match &ctx.delivery().from {
+        let is_sender = match &ctx.delivery().from {
             Sender::Peer(peer) => peer.node == node.into(),
             Sender::Local => node == self.context.config.node,
         };
-        is_its_own && self.is_member(node)
+        is_sender && self.is_member(node)
     }
 
     /// Tracks node connections. The reports of a disconnected node are stale.
     pub(super) fn watch_nodes(&self, ctx: &mut Context<Self>) {
         let mut events = ctx.system().watch_nodes();
-        let absences = self.context.absences.clone();
+        let down_nodes = self.context.absences.clone();
         let actor = ctx.local();
         ctx.spawn_then(
             async move {
                 loop {
                     match events.recv().await {
                         Ok(PeerEvent::Down { node, boot, .. }) => {
-                            absences.lost(node);
-                            let told = actor.act(move |cluster, _| {
-                                let of_this_run = cluster
+                            down_nodes.lost(node);
+                            let sent = actor.act(move |cluster, _| {
+                                let is_same_boot = cluster
                                     .picture
                                     .node(node.into())
                                     .is_some_and(|known| known.boot == boot);
-                                if of_this_run {
+                                if is_same_boot {
                                     cluster.repaint().disconnected(node.into());
                                     cluster.context.absences.forget_report(node);
                                 }
                             });
-                            if told.is_err() {
+                            if sent.is_err() {
                                 return;
                             }
                         }
@@ -183,14 +188,14 @@ impl ClusterActor {
     pub(super) fn learn_addresses(&mut self, ctx: &mut Context<Self>) {
         let Some(link) = ctx.system().link() else { return };
         let state = self.context.state();
-        let gone: Vec<_> = link
+        let removed: Vec<_> = link
             .peers()
             .into_iter()
             .filter(|peer| !state.nodes.contains_key(&NodeUuid::from(peer.node)))
             .filter(|peer| matches!(peer.role, Role::Node | Role::Candidate))
             .map(|peer| peer.node)
             .collect();
-        for node in gone {
+        for node in removed {
             self.repaint().forget(node.into());
             link.forget(node);
         }

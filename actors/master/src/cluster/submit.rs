@@ -43,13 +43,13 @@ impl Handler<SubmitJobs> for ClusterActor {
             .map(|job| complete_names(job, &state).and_then(|()| check(job, state.level)))
             .collect();
         close_gaps(&mut jobs, &mut checks);
-        let good: Vec<NewJob> = jobs
+        let accepted: Vec<NewJob> = jobs
             .into_iter()
             .zip(&checks)
             .filter(|(_, check)| check.is_ok())
             .map(|(job, _)| job)
             .collect();
-        self.submit(request, good, ctx, move |_, submitted, _| {
+        self.submit(request, accepted, ctx, move |_, submitted, _| {
             reply.send(submitted.map(|ids| {
                 let mut ids = ids.into_iter();
                 let missing = || Fault::new(FaultCode::InternalError, "the job got no id");
@@ -117,24 +117,27 @@ impl ClusterActor {
             let state = actor.context.state();
             actor.untold.retain(|job| state.unfinished.contains(job));
             let record = |id: &JobId| state.jobs.get(id);
-            let is_silent = |id: &JobId| {
+            let is_unanswered = |id: &JobId| {
                 actor.untold.contains(id) || record(id).is_some_and(|job| job.is_unanswered())
             };
-            let (silent, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
-                state.unfinished.iter().copied().partition(is_silent);
+            let (unanswered, answered): (BTreeSet<JobId>, BTreeSet<JobId>) =
+                state.unfinished.iter().copied().partition(is_unanswered);
             // Overdue jobs were also unanswered last time. Timestamps are no use: clocks jump.
-            let overdue = silent.intersection(&actor.silent).copied();
-            let (late, due) =
+            let overdue = unanswered.intersection(&actor.silent).copied();
+            let (acknowledged_late, unacknowledged) =
                 overdue.partition(|id| record(id).is_some_and(|job| job.acknowledged));
-            actor.silent = silent;
+            actor.silent = unanswered;
             actor.enqueue(answered);
             actor.begin_jobs(ctx);
-            ctx.spawn_then(end_silent(actor.context.clone(), late, due), |actor, ended, ctx| {
-                for id in ended {
-                    actor.job_ended(id, ctx);
-                }
-                actor.expire_unanswered(ctx);
-            });
+            ctx.spawn_then(
+                end_silent(actor.context.clone(), acknowledged_late, unacknowledged),
+                |actor, ended, ctx| {
+                    for id in ended {
+                        actor.job_ended(id, ctx);
+                    }
+                    actor.expire_unanswered(ctx);
+                },
+            );
         })
         .detach();
     }
@@ -158,17 +161,23 @@ async fn settle_archived(context: &MasterContext, jobs: &mut [NewJob]) {
         let id = dependency.job;
         dependency.back.is_none() && id <= state.last_job && !state.jobs.contains_key(&id)
     };
-    let mut ends: BTreeMap<JobId, Option<JobStatus>> = BTreeMap::new();
+    let mut statuses: BTreeMap<JobId, Option<JobStatus>> = BTreeMap::new();
     for op in jobs.iter_mut().flat_map(|job| &mut job.ops) {
-        for id in op.common.depends.iter().filter(|d| is_archived(d)).map(|d| d.job) {
-            if let Entry::Vacant(unknown) = ends.entry(id) {
-                unknown.insert(from_history(context, id).await.ok().map(|job| job.status()));
+        for id in op
+            .common
+            .depends
+            .iter()
+            .filter(|dependency| is_archived(dependency))
+            .map(|dependency| dependency.job)
+        {
+            if let Entry::Vacant(entry) = statuses.entry(id) {
+                entry.insert(from_history(context, id).await.ok().map(|job| job.status()));
             }
         }
         op.common.depends.retain(|dependency| {
-            let end = ends.get(&dependency.job).copied().flatten();
+            let status = statuses.get(&dependency.job).copied().flatten();
             let states = &dependency.states;
-            !end.is_some_and(|end| states.is_empty() || states.contains(&end))
+            !status.is_some_and(|status| states.is_empty() || states.contains(&status))
         });
     }
 }
@@ -197,7 +206,7 @@ async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -
 /// meaning. Unknown names are kept, because an earlier job may create them. Also adds the firmware
 /// disks that a new instance needs.
 pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(), Fault> {
-    let known = |fault: Fault| match fault.code {
+    let ignore_unknown = |fault: Fault| match fault.code {
         FaultCode::UnknownEntity => Ok(()),
         _ => Err(fault),
     };
@@ -207,16 +216,16 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
         for name in named.nodes {
             match state.find_node(name.as_str()) {
                 Ok(node) => *name = node.name.clone(),
-                Err(fault) => known(fault)?,
+                Err(fault) => ignore_unknown(fault)?,
             }
         }
         for name in named.instances {
             match state.find_instance(name.as_str()) {
                 Ok(instance) => *name = instance.name.clone(),
-                Err(fault) => known(fault)?,
+                Err(fault) => ignore_unknown(fault)?,
             }
         }
-        check_expected(&request.common, state).or_else(known)?;
+        check_expected(&request.common, state).or_else(ignore_unknown)?;
     }
     Ok(())
 }
@@ -225,20 +234,21 @@ pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(
 /// rejected job is rejected too.
 fn close_gaps(jobs: &mut [NewJob], checks: &mut [Result<(), Fault>]) {
     for idx in 0..jobs.len() {
-        let refused_before = |end: usize| checks[..end].iter().filter(|c| c.is_err()).count();
+        let n_rejected_before =
+            |end: usize| checks[..end].iter().filter(|result| result.is_err()).count();
         let depends = jobs[idx].ops.iter_mut().flat_map(|op| &mut op.common.depends);
-        let mut refusal = None;
+        let mut rejection = None;
         for back in depends.filter_map(|dependency| dependency.back.as_mut()) {
             let distance = usize::try_from(*back).unwrap_or(usize::MAX);
             let target = idx.checked_sub(distance);
             if let Some(fault) = target.and_then(|target| checks[target].as_ref().err()) {
                 let text = "the job depends on one that was refused";
-                refusal = Some(fault.clone().within(text));
+                rejection = Some(fault.clone().within(text));
             }
-            let gaps = refused_before(idx) - refused_before(target.unwrap_or(0));
+            let gaps = n_rejected_before(idx) - n_rejected_before(target.unwrap_or(0));
             *back -= u32::try_from(gaps).unwrap_or(*back).min(*back);
         }
-        if let (Some(fault), Ok(())) = (refusal, &checks[idx]) {
+        if let (Some(fault), Ok(())) = (rejection, &checks[idx]) {
             checks[idx] = Err(fault);
         }
     }

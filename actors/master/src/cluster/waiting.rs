@@ -45,16 +45,16 @@ struct Waiter {
 }
 
 impl Waiters {
-    fn has_room(&self, is_looker: bool) -> bool {
-        self.ends.len() < WAITERS_MAX && !(is_looker && self.n_lookers >= LOOKERS_MAX)
+    fn has_room(&self, is_read_only: bool) -> bool {
+        self.ends.len() < WAITERS_MAX && !(is_read_only && self.n_lookers >= LOOKERS_MAX)
     }
 
     fn add(&mut self, job: JobId, waiter: Waiter) {
-        let number = self.next;
+        let id = self.next;
         self.next += 1;
         self.n_lookers += usize::from(waiter.is_looker);
-        self.ends.insert((waiter.until, job, number));
-        self.by_job.entry(job).or_default().insert(number, waiter);
+        self.ends.insert((waiter.until, job, id));
+        self.by_job.entry(job).or_default().insert(id, waiter);
     }
 
     /// Removes and returns the waiters of a job for which `is_due` is true.
@@ -65,9 +65,9 @@ impl Waiters {
         if !rest.is_empty() {
             self.by_job.insert(job, rest);
         }
-        for (number, waiter) in &due {
+        for (id, waiter) in &due {
             self.n_lookers -= usize::from(waiter.is_looker);
-            self.ends.remove(&(waiter.until, job, *number));
+            self.ends.remove(&(waiter.until, job, *id));
         }
         due.into_values().collect()
     }
@@ -79,12 +79,12 @@ impl Handler<WaitJob> for ClusterActor {
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else {
             let context = self.context.clone();
-            let place = match self.questions.admit(ctx.delivery()) {
-                Ok(place) => place,
+            let slot = match self.questions.admit(ctx.delivery()) {
+                Ok(slot) => slot,
                 Err(fault) => return reply.send(Err(fault)),
             };
             let reading = async move {
-                let _turn = place.turn().await;
+                let _permit = slot.turn().await;
                 from_history(&context, job).await
             };
             ctx.spawn_then(reading, move |actor, record, _| {
@@ -93,14 +93,15 @@ impl Handler<WaitJob> for ClusterActor {
             return;
         };
         let changed = self.is_news(record, known, log_after);
-        let is_looker = is_looker(ctx.delivery());
-        if changed || wait.0 == 0 || !self.waiters.has_room(is_looker) {
+        let is_read_only = is_looker(ctx.delivery());
+        if changed || wait.0 == 0 || !self.waiters.has_room(is_read_only) {
             reply.send(Ok(self.change(record, log_after)));
             return;
         }
         // Reply shortly before the client times out, so that it gets "no change" and not an error.
         let until = Instant::now() + Duration::from(wait).min(WAIT_MAX);
-        self.waiters.add(job, Waiter { known, log_after, until, is_looker, answer: reply });
+        let waiter = Waiter { known, log_after, until, is_looker: is_read_only, answer: reply };
+        self.waiters.add(job, waiter);
         self.set_alarm(ctx);
     }
 }
@@ -113,8 +114,8 @@ impl ClusterActor {
         let state = self.context.state();
         let Some(record) = state.jobs.get(&job) else { return };
         let mut waiters = std::mem::take(&mut self.waiters);
-        let is_news = |waiter: &Waiter| self.is_news(record, waiter.known, waiter.log_after);
-        for waiter in waiters.take(job, is_news) {
+        let has_changed = |waiter: &Waiter| self.is_news(record, waiter.known, waiter.log_after);
+        for waiter in waiters.take(job, has_changed) {
             let change = self.change(record, waiter.log_after);
             waiter.answer.send(Ok(change));
         }
@@ -123,24 +124,24 @@ impl ClusterActor {
 
     /// Sets the timer for the earliest deadline, at which its waiter is told that nothing changed.
     fn set_alarm(&mut self, ctx: &mut Context<Self>) {
-        let Some((first, ..)) = self.waiters.ends.first().copied() else { return };
-        if self.waiters.alarm.as_ref().is_some_and(|(at, _)| *at <= first) {
+        let Some((earliest, ..)) = self.waiters.ends.first().copied() else { return };
+        if self.waiters.alarm.as_ref().is_some_and(|(at, _)| *at <= earliest) {
             return;
         }
-        let wait = first.saturating_duration_since(Instant::now());
-        let alarm = ctx.after(wait, |actor, ctx| {
+        let wait = earliest.saturating_duration_since(Instant::now());
+        let timer = ctx.after(wait, |actor, ctx| {
             actor.waiters.alarm = None;
             actor.end_waits();
             actor.set_alarm(ctx);
         });
-        self.waiters.alarm = Some((first, alarm));
+        self.waiters.alarm = Some((earliest, timer));
     }
 
     fn end_waits(&mut self) {
         let now = Instant::now();
         let state = self.context.state();
-        while let Some((until, job, _)) = self.waiters.ends.first().copied() {
-            if until > now {
+        while let Some((deadline, job, _)) = self.waiters.ends.first().copied() {
+            if deadline > now {
                 return;
             }
             let due = self.waiters.take(job, |waiter| waiter.until <= now);

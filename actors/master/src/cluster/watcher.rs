@@ -37,8 +37,8 @@ impl ClusterActor {
         let down = down_instances(&state, &self.picture);
         let effects = self.watcher.step(&state, &down, self.context.now());
         // A start connects the replicas too.
-        let cut_off = &cut_off_instances(&state, &self.picture) - &down;
-        let mut jobs = self.reconnecting.step(&state, &cut_off, self.context.now());
+        let disconnected = &cut_off_instances(&state, &self.picture) - &down;
+        let mut jobs = self.reconnecting.step(&state, &disconnected, self.context.now());
         for effect in effects {
             match effect {
                 WatcherEffect::Start { instance, job } => {

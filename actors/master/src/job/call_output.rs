@@ -26,15 +26,17 @@ impl JobActor {
     /// Runs `call` and logs its output. All lines are committed before the result is returned.
     pub(super) fn with_remarks(
         &self,
-        (node, instance, op_idx): (NodeUuid, InstanceUuid, u32),
+        node: NodeUuid,
+        instance: InstanceUuid,
+        op_idx: u32,
         call: impl Future<Output = CallEnd> + 'static,
     ) -> LocalBoxFuture<'static, CallEnd> {
         let context = self.context.clone();
-        let side = self.side.clone();
+        let master = self.side.clone();
         let placement = self.placement();
-        let hear = async move |keeps_all: bool| {
-            let question = vec![(node, FactQuery::Remarks { instance })];
-            let mut facts = gather_facts(context.clone(), question).await;
+        let poll_output = async move |keeps_all: bool| {
+            let queries = vec![(node, FactQuery::Remarks { instance })];
+            let mut facts = gather_facts(context.clone(), queries).await;
             let Some((_, _, Fact::Remarks { lines, progress })) = facts.answers.pop() else {
                 return false;
             };
@@ -46,22 +48,22 @@ impl JobActor {
                 return false;
             }
             // If this placement is stale, the job's next commit detects that.
-            side.commit(&context, placement, lines).await.is_ok()
+            master.commit(&context, placement, lines).await.is_ok()
         };
         Box::pin(async move {
             let mut call = pin!(call);
             let mut n_answers = 0;
             loop {
-                let (pause, keeps_all) = pace(n_answers);
-                if let Ok(end) = tokio::time::timeout(pause, &mut call).await {
+                let (delay, keeps_all) = pace(n_answers);
+                if let Ok(end) = tokio::time::timeout(delay, &mut call).await {
                     return end;
                 }
-                match select(&mut call, pin!(hear(keeps_all))).await {
-                    Either::Left((end, heard)) => {
-                        heard.await;
+                match select(&mut call, pin!(poll_output(keeps_all))).await {
+                    Either::Left((end, polling)) => {
+                        polling.await;
                         return end;
                     }
-                    Either::Right((has_heard, _)) => n_answers += u32::from(has_heard),
+                    Either::Right((had_output, _)) => n_answers += u32::from(had_output),
                 }
             }
         })

@@ -39,12 +39,12 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
         }
         Expected::Tagged { instance, tag } => {
             let mut tags = state.find_instance(instance.as_str())?.tags.iter();
-            is_allowed(instance, tags.any(|own| own.as_str() == tag))
+            is_allowed(instance, tags.any(|actual| actual.as_str() == tag))
         }
         Expected::InGroup { instance, group } => {
-            let own = state.group_of(state.find_instance(instance.as_str())?.primary);
-            let own = own.and_then(|own| state.groups.get(&own));
-            is_allowed(instance, own.is_some_and(|own| own.name.as_str() == group))
+            let uuid = state.group_of(state.find_instance(instance.as_str())?.primary);
+            let actual = uuid.and_then(|uuid| state.groups.get(&uuid));
+            is_allowed(instance, actual.is_some_and(|actual| actual.name.as_str() == group))
         }
         Expected::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
@@ -54,22 +54,25 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
 }
 
 fn is_allowed(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
+    if is_in_scope {
+        return Ok(());
+    }
     let text = format!("the job's user no longer has the right to instance {instance}");
-    is_in_scope.then_some(()).ok_or_else(|| Fault::new(FaultCode::Forbidden, text))
+    Err(Fault::new(FaultCode::Forbidden, text))
 }
 
 /// The error message is the same as in Ganeti.
 fn agree<Id: PartialEq + std::fmt::Display>(
     kind: &str,
     name: &impl std::fmt::Display,
-    is: &Id,
+    actual: &Id,
     expected: &Id,
 ) -> Result<(), Fault> {
-    if is == expected {
+    if actual == expected {
         return Ok(());
     }
     let text = format!(
-        "The {kind}s UUID '{is}' does not match the expected UUID '{expected}' for {kind} \
+        "The {kind}s UUID '{actual}' does not match the expected UUID '{expected}' for {kind} \
          '{name}'. Maybe the {kind} changed since you submitted this job."
     );
     Err(Fault::new(FaultCode::ResourceNotUnique, text))

@@ -34,7 +34,7 @@ impl JobActor {
     /// this opcode would allow. A kill must not have to wait for a graceful shutdown.
     pub(super) fn hurry_others(&self) -> impl Future<Output = Infallible> + 'static {
         let system = self.context.system.clone();
-        let stopped = self.machine.as_ref().and_then(|machine| {
+        let target = self.machine.as_ref().and_then(|machine| {
             let request = machine.op().filter(|request| !request.common.dry_run)?;
             let (name, timeout) = gantry_ops::stops_guest(&request.op)?;
             let state = self.context.state();
@@ -42,23 +42,23 @@ impl JobActor {
             Some((instance.uuid, instance.nodes().collect::<Vec<NodeUuid>>(), timeout))
         });
         async move {
-            let Some((instance, nodes, timeout)) = stopped else {
+            let Some((instance, nodes, timeout)) = target else {
                 return std::future::pending().await;
             };
-            let until = Instant::now() + timeout.into();
-            let mut pause = HURRY_FIRST;
+            let deadline = Instant::now() + timeout.into();
+            let mut delay = HURRY_FIRST;
             loop {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(HURRY_MAX);
-                let left = until.saturating_duration_since(Instant::now());
-                let left = Millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+                tokio::time::sleep(delay).await;
+                delay = (delay * 2).min(HURRY_MAX);
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let remaining = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
                 for node in &nodes {
                     let guest = system.remote((*node).into(), instance_path(instance));
-                    let told = guest.tell(HastenStop { haste: Haste::Within(left) });
+                    let sent = guest.tell(HastenStop { haste: Haste::Within(remaining) });
                     tracing::debug!(
                         %instance,
                         %node,
-                        ?told,
+                        ?sent,
                         "shortening the shutdown timeout of a guest"
                     );
                 }
@@ -69,17 +69,18 @@ impl JobActor {
     /// Tells a node that this step no longer waits for its guest. Repeats until the call ends.
     pub(super) fn give_up_guest(
         &self,
-        (step, node): (StepId, NodeUuid),
+        step: StepId,
+        node: NodeUuid,
         instance: InstanceUuid,
         ctx: &mut Context<Self>,
     ) {
         let guest = self.context.system.remote(node.into(), instance_path(instance));
-        let asked = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_ANSWER);
-        let told = async move {
-            let found = asked.await;
-            tracing::debug!(%instance, %step, ?found, "no longer waiting for a guest");
+        let request = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_ANSWER);
+        let notifying = async move {
+            let reply = request.await;
+            tracing::debug!(%instance, %step, ?reply, "no longer waiting for a guest");
             tokio::time::sleep(GIVE_UP_AGAIN).await;
         };
-        self.later(ctx, told, |_, ()| JobEvent::Cancel);
+        self.later(ctx, notifying, |_, ()| JobEvent::Cancel);
     }
 }

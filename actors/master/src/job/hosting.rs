@@ -137,13 +137,13 @@ message!(TellHosted = "job.tell-hosted", ());
 /// Never, because the constant is a valid path.
 #[must_use]
 pub fn job_host_path() -> ActorPath {
-    ActorPath::new("/job-host").expect("a constant that keeps the rules of paths")
+    ActorPath::new("/job-host").expect("the constant is a valid path")
 }
 
 /// Each placement has its own path, because the next one may arrive while the old one is stopping.
 fn hosted_path((job, attempt): Placement) -> ActorPath {
     let path = format!("/hosted-job/{job}/{attempt}");
-    ActorPath::new(&path).expect("two numbers keep the rules of paths")
+    ActorPath::new(&path).expect("two numbers form a valid path")
 }
 
 /// Chooses the node that runs a job; `None` means this master. Jobs are spread round-robin over the
@@ -151,20 +151,20 @@ fn hosted_path((job, attempt): Placement) -> ActorPath {
 pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeUuid> {
     let state = context.state();
     let placement = state.cluster.as_ref()?.settings.job_placement;
-    let may_go = || job.ops.iter().all(|op| gantry_ops::may_run_elsewhere(&op.input.op));
-    if placement != JobPlacement::Spread || !may_go() {
+    let may_run_elsewhere = || job.ops.iter().all(|op| gantry_ops::may_run_elsewhere(&op.input.op));
+    if placement != JobPlacement::Spread || !may_run_elsewhere() {
         return None;
     }
-    let this = context.config.node;
-    let leaving = HolderRequests::default();
-    let fit = |node: &NodeUuid| {
-        let is_heard = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
-        *node == this || (state.may_lead(*node, &leaving) && is_heard())
+    let local_node = context.config.node;
+    let no_requests = HolderRequests::default();
+    let is_eligible = |node: &NodeUuid| {
+        let is_responsive = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
+        *node == local_node || (state.may_lead(*node, &no_requests) && is_responsive())
     };
     let voters: Vec<NodeUuid> =
-        membership(&context.store.members()).voters.into_iter().filter(fit).collect();
-    let turn = usize::try_from(job.id.0).unwrap_or_default().checked_rem(voters.len())?;
-    voters.get(turn).copied().filter(|node| *node != this)
+        membership(&context.store.members()).voters.into_iter().filter(is_eligible).collect();
+    let index = usize::try_from(job.id.0).unwrap_or_default().checked_rem(voters.len())?;
+    voters.get(index).copied().filter(|node| *node != local_node)
 }
 
 /// Identifies one attempt to run a job.
@@ -183,9 +183,9 @@ pub(crate) struct JobHost {
 /// # Errors
 /// [`SpawnError`] if the actor system is shutting down.
 pub fn host_jobs(system: &System, store: &Store, config: &MasterConfig) -> Result<(), SpawnError> {
-    let made = (system.clone(), store.clone(), config.clone());
+    let parts = (system.clone(), store.clone(), config.clone());
     let make = move || {
-        let (system, store, config) = made.clone();
+        let (system, store, config) = parts.clone();
         JobHost { system, store, config, running: BTreeMap::new() }
     };
     system.spawn(job_host_path(), control(), make).map(drop)
@@ -197,9 +197,9 @@ fn control() -> SpawnOptions {
 
 impl JobHost {
     /// Tells the master that a job has ended, or that it must take the job back.
-    pub(crate) fn over(&mut self, placement: Placement, end: Result<(), Fault>) {
+    pub(crate) fn over(&mut self, placement: Placement, result: Result<(), Fault>) {
         if let Some(reply) = self.running.remove(&placement) {
-            reply.send(end);
+            reply.send(result);
         }
     }
 }
@@ -233,10 +233,10 @@ impl Handler<HostJob> for JobHost {
             absences: Absences::default(),
         };
         let trace = ctx.delivery().trace.map(|trace| trace.trace);
-        let here = ctx.local();
+        let job_host = ctx.local();
         let placed_before = Arc::default();
         let make = move || {
-            let hosted = Hosted { master, host: here.clone(), revision };
+            let hosted = Hosted { master, host: job_host.clone(), revision };
             let placed_before = Arc::clone(&placed_before);
             JobActor::hosted(context.clone(), hosted, (job, attempt), trace, placed_before)
         };
@@ -257,9 +257,9 @@ impl Handler<TouchHosted> for JobHost {
         let applied = async move { store.wait_for(revision, CATCH_UP).await.map(drop) };
         ctx.spawn_then(applied, move |host, applied, _| {
             let path = hosted_path((job, attempt));
-            let told = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
+            let sent = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
             // If this fails, the job has ended, or it sees the change before it continues.
-            tracing::debug!(%job, ?applied, ?told, "notified a hosted job of a change");
+            tracing::debug!(%job, ?applied, ?sent, "notified a hosted job of a change");
             reply.send(());
         });
     }

@@ -61,7 +61,7 @@ impl Side {
         };
         match news {
             JobNews::Is(status) => cluster.act(move |cluster, _| cluster.job_is(job, status)),
-            JobNews::Waits(what) => cluster.act(move |cluster, _| cluster.job_waits(job, what)),
+            JobNews::Waits(reason) => cluster.act(move |cluster, _| cluster.job_waits(job, reason)),
             JobNews::Priority(priority) => {
                 locks.act(move |locks, _| locks.change_priority(job, priority))
             }
@@ -86,22 +86,22 @@ impl Side {
         let Self::Host(hosted) = self else {
             let message = AcquireLocks { job, attempt, priority, changes };
             let locks = context.system.actor_ref::<AcquireLocks>(locks_path());
-            let asked = locks.ask(message, LOCK_WAIT_MAX);
+            let request = locks.ask(message, LOCK_WAIT_MAX);
             return Box::pin(async move {
-                let answer = asked.await.map_err(|error| lost(attempted, &error))?;
+                let answer = request.await.map_err(|error| lost(attempted, &error))?;
                 Ok(answer.map(|granted| granted.held))
             });
         };
         let message = AcquireHosted { attempt, priority, changes };
-        let asked = on_master(context, hosted, job).ask(message, LOCK_WAIT_MAX);
+        let request = on_master(context, hosted, job).ask(message, LOCK_WAIT_MAX);
         let context = context.clone();
         Box::pin(async move {
-            match asked.await.map_err(|error| lost(attempted, &error))? {
+            match request.await.map_err(|error| lost(attempted, &error))? {
                 Ok(HostedLocks { held, revision }) => {
                     catch_up(&context, revision).await?;
                     Ok(Ok(held))
                 }
-                Err(refused) => Ok(Err(refused)),
+                Err(fault) => Ok(Err(fault)),
             }
         })
     }
@@ -120,17 +120,17 @@ impl Side {
                 Box::pin(async move {
                     let entry = JobEntry { reign: context.reign, job, attempt, facts };
                     let committed = context.commit(Command::Job(Box::new(entry))).await;
-                    let _refused = cluster.act(move |cluster, ctx| cluster.job_moved(job, ctx));
+                    let _ignored = cluster.act(move |cluster, ctx| cluster.job_moved(job, ctx));
                     committed.map(drop)
                 })
             }
             Self::Host(hosted) => {
                 // The master's own timeout, plus time for the round trip.
-                let patience = COMMIT_DEADLINE + CATCH_UP;
+                let timeout = COMMIT_DEADLINE + CATCH_UP;
                 let message = CommitHosted { attempt, facts };
-                let asked = on_master(&context, hosted, job).ask(message, patience);
+                let request = on_master(&context, hosted, job).ask(message, timeout);
                 Box::pin(async move {
-                    let answer = asked.await.map_err(|error| lost("write to the log", &error))?;
+                    let answer = request.await.map_err(|error| lost("write to the log", &error))?;
                     catch_up(&context, answer?).await
                 })
             }

@@ -54,11 +54,11 @@ impl JobActor {
         queries: &[(NodeUuid, FactQuery)],
         ctx: &mut Context<Self>,
     ) -> TimerHandle {
-        let asked: BTreeSet<NodeUuid> = queries.iter().map(|(node, _)| *node).collect();
+        let queried: BTreeSet<NodeUuid> = queries.iter().map(|(node, _)| *node).collect();
         ctx.after(NOTICE_AFTER, move |actor, _| {
             let state = actor.context.state();
-            let silent = asked.iter().filter(|node| is_silent(&actor.context, **node));
-            let nodes = gantry_ops::some_names(silent.map(|node| state.name_of_node(*node)));
+            let disconnected = queried.iter().filter(|node| is_silent(&actor.context, **node));
+            let nodes = gantry_ops::some_names(disconnected.map(|node| state.name_of_node(*node)));
             actor.names_silent_nodes.set(true);
             actor.tell(JobNews::Waits(Some(WaitReason::Answers { nodes })));
         })
@@ -107,44 +107,44 @@ pub(crate) async fn gather_facts(
         }
         by_node.entry(node).or_default().push(query);
     }
-    let gone = if by_node.len() < MANY { GONE_ANSWER } else { GONE_ANSWER_OF_MANY };
-    let asked = by_node.into_iter().map(|(node, queries)| {
-        let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
+    let down_timeout = if by_node.len() < MANY { GONE_ANSWER } else { GONE_ANSWER_OF_MANY };
+    let requests = by_node.into_iter().map(|(node, queries)| {
+        let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
         async move {
             let opened = match secrets::open_queries(context, &queries).await {
                 Ok(opened) => opened,
                 Err(fault) => return (node, queries, Ok(Err(fault))),
             };
-            let within = |time| asked.ask(GatherFacts { queries: opened.clone() }, time);
+            let ask_within = |limit| agent.ask(GatherFacts { queries: opened.clone() }, limit);
             let ask = || async {
                 // Without the short timeout, every job would hold its locks for a dead node.
-                let patience = match (is_gone(context, node), is_silent(context, node)) {
-                    (true, _) => gone,
+                let timeout = match (is_gone(context, node), is_silent(context, node)) {
+                    (true, _) => down_timeout,
                     (false, true) => NODE_ANSWER + work(&queries),
                     (false, false) => FACTS_TIME.max(NODE_ANSWER + work(&queries)),
                 };
                 tokio::select! {
                     biased;
-                    answer = within(patience) => answer,
-                    () = goes_down(context, node) => within(gone).await,
+                    answer = ask_within(timeout) => answer,
+                    () = goes_down(context, node) => ask_within(down_timeout).await,
                 }
             };
-            let began = tokio::time::Instant::now();
+            let started = tokio::time::Instant::now();
             let mut answer = ask().await;
             if answer.as_ref().is_err_and(is_stopping) {
-                answer = past_restart(|| within(NODE_ANSWER + work(&queries))).await;
+                answer = past_restart(|| ask_within(NODE_ANSWER + work(&queries))).await;
             }
             // A node that has just started may close its first connections to switch certificates.
             let may_repeat =
-                !queries.contains(&FactQuery::DelaySocket) && began.elapsed() < FACTS_TIME;
+                !queries.contains(&FactQuery::DelaySocket) && started.elapsed() < FACTS_TIME;
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
                 answer = ask().await;
             }
             (node, queries, answer)
         }
     });
-    for (node, queries, answer) in futures_util::future::join_all(asked).await {
+    for (node, queries, answer) in futures_util::future::join_all(requests).await {
         let facts = facts_from(&context, &queries, answer);
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
@@ -192,7 +192,7 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
 
 /// The extra time that the slowest query may need; zero unless one is of a slow kind.
 fn work(queries: &[FactQuery]) -> Duration {
-    let work = |query: &FactQuery| match query {
+    let time_for = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
         FactQuery::Checkup(_) => gantry_model::rpc::facts::CHECKUP_TIME,
         FactQuery::Catalog { .. }
@@ -201,7 +201,7 @@ fn work(queries: &[FactQuery]) -> Duration {
         | FactQuery::Offered { .. } => REPOSITORY_TIME,
         _ => Duration::ZERO,
     };
-    queries.iter().map(work).max().unwrap_or_default()
+    queries.iter().map(time_for).max().unwrap_or_default()
 }
 
 /// Rotates the cluster key if the queries ask for a new CA. Anyone who stole the old CA key also
@@ -228,7 +228,7 @@ pub(super) async fn rotate_key_for_authority(
 /// Creates a CA. This has no effect until a step stores it.
 async fn new_authority(context: &MasterContext) -> Fact {
     match context.keys("create a new authority", |keys, state| keys.new_authority(state)).await {
-        Ok(made) => Fact::NewAuthority(Box::new(made)),
+        Ok(authority) => Fact::NewAuthority(Box::new(authority)),
         Err(fault) => Fact::No { reason: fault.one_line() },
     }
 }
@@ -281,12 +281,12 @@ async fn send(
     {
         return CallEnd::Failed(fault);
     }
-    let of_node = |fault| of_node(&context, node, fault);
+    let annotate = |fault| of_node(&context, node, fault);
     if let Err(fault) = reach(&context, node).await {
         if is_off(&context, node) {
-            return CallEnd::Off(of_node(fault));
+            return CallEnd::Off(annotate(fault));
         }
-        let mut fault = of_node(fault);
+        let mut fault = annotate(fault);
         let name = context.state().name_of_node(node);
         fault.message +=
             &format!("; if its machine is dead, run `gnt-node modify --offline yes {name}`");
@@ -295,20 +295,20 @@ async fn send(
     let path = message.call.target().path(node);
     let timeout = message.call.timeout();
     let clock = context.system.platform().clock();
-    let until = clock.now() + timeout;
+    let deadline = clock.now() + timeout;
     let parent = SpanId(message.step.job.0);
     let options = AskOptions {
         trace: trace.map(|trace| TraceContext { trace, parent }),
         ..AskOptions::within(timeout)
     };
     // Being connected proves nothing: a connected node may never answer.
-    let unknown = |fault| match (is_off(&context, node), clock.now() >= until) {
-        (true, _) => CallEnd::GivenUp(of_node(fault)),
-        (false, true) => CallEnd::Late(of_node(fault)),
-        (false, false) => CallEnd::Unknown(of_node(fault)),
+    let unknown_outcome = |fault| match (is_off(&context, node), clock.now() >= deadline) {
+        (true, _) => CallEnd::GivenUp(annotate(fault)),
+        (false, true) => CallEnd::Late(annotate(fault)),
+        (false, false) => CallEnd::Unknown(annotate(fault)),
     };
     let callee = context.system.remote::<CallNode>(node.into(), path);
-    let asked = async {
+    let request = async {
         match callee.ask_with(message.clone(), options.clone()).await {
             Err(error) if is_stopping(&error) && is_back(&context, node).await => {
                 callee.ask_with(message, options).await
@@ -318,31 +318,31 @@ async fn send(
     };
     let answer = tokio::select! {
         biased;
-        answer = asked => answer,
+        answer = request => answer,
         () = forced_off(&context, node) => {
             let text = "it is being marked offline by force, and had not answered";
-            return CallEnd::GivenUp(of_node(Fault::new(FaultCode::OutcomeUnknown, text)));
+            return CallEnd::GivenUp(annotate(Fault::new(FaultCode::OutcomeUnknown, text)));
         }
     };
     match answer {
         Ok(Ok(outcome)) => CallEnd::Done(outcome),
-        Ok(Err(fault)) => CallEnd::Failed(of_node(fault)),
-        Err(error @ AskError::Unknown(_)) => unknown(Fault::from_ask(&error)),
+        Ok(Err(fault)) => CallEnd::Failed(annotate(fault)),
+        Err(error @ AskError::Unknown(_)) => unknown_outcome(Fault::from_ask(&error)),
         // The call certainly did not start, but the node is up, so it should be sent again.
         Err(AskError::NotDelivered(
-            why @ (NotDelivered::MailboxFull(_) | NotDelivered::NoSuchActor(_)),
-        )) => unknown(Fault::from_ask(&why.into())),
-        Err(error @ AskError::NotStarted(_)) => unknown(Fault::from_ask(&error)),
+            reason @ (NotDelivered::MailboxFull(_) | NotDelivered::NoSuchActor(_)),
+        )) => unknown_outcome(Fault::from_ask(&reason.into())),
+        Err(error @ AskError::NotStarted(_)) => unknown_outcome(Fault::from_ask(&error)),
         Err(error @ AskError::NotDelivered(_)) => {
-            CallEnd::NotSent(of_node(Fault::from_ask(&error)))
+            CallEnd::NotSent(annotate(Fault::from_ask(&error)))
         }
     }
 }
 
 /// Waits for a daemon that is shutting down; false if it does not restart.
 async fn is_back(context: &MasterContext, node: NodeUuid) -> bool {
-    let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
-    past_restart(|| asked.ask(GatherFacts { queries: Vec::new() }, NODE_ANSWER)).await.is_ok()
+    let agent = context.system.remote::<GatherFacts>(node.into(), node_path(node));
+    past_restart(|| agent.ask(GatherFacts { queries: Vec::new() }, NODE_ANSWER)).await.is_ok()
 }
 
 /// Completes when an operator forces the node offline.
@@ -357,10 +357,10 @@ async fn forced_off(context: &MasterContext, node: NodeUuid) {
 
 /// Replaces ids with names in a node's message. Paths are left alone, so that they stay usable.
 fn named(state: &ClusterState, text: &str) -> String {
-    let word = |word: &str| {
+    let replace = |word: &str| {
         if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
     };
-    text.split_inclusive(' ').map(word).collect()
+    text.split_inclusive(' ').map(replace).collect()
 }
 
 /// Adds what a node does not know: its own name, and the names of the ids that it mentions.
@@ -393,12 +393,12 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     if id == context.system.node() || context.is_connected(id) {
         return Ok(());
     }
-    let patience = if is_gone(context, node) { GONE_ANSWER } else { NODE_ANSWER };
-    let asked = context
+    let timeout = if is_gone(context, node) { GONE_ANSWER } else { NODE_ANSWER };
+    let request = context
         .system
         .remote::<GatherFacts>(id, node_path(node))
-        .ask(GatherFacts { queries: Vec::new() }, patience);
-    match asked.await {
+        .ask(GatherFacts { queries: Vec::new() }, timeout);
+    match request.await {
         Ok(_) => Ok(()),
         Err(error) => Err(Fault::from_ask(&error)),
     }
@@ -412,11 +412,11 @@ fn facts_from(
 ) -> Vec<Fact> {
     match answer {
         Ok(Ok(facts)) if facts.len() == queries.len() => {
-            let named = |fact| match fact {
+            let resolve_ids = |fact| match fact {
                 Fact::No { reason } => Fact::No { reason: named(&context.state(), &reason) },
                 fact => fact,
             };
-            facts.into_iter().map(Fact::shortened).map(named).collect()
+            facts.into_iter().map(Fact::shortened).map(resolve_ids).collect()
         }
         Ok(Ok(_)) => no_facts(queries, "it returned the wrong number of answers"),
         Ok(Err(fault)) => no_facts(queries, &fault.shortened().one_line()),
@@ -437,11 +437,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_daemon_that_restarts_is_waited_for_but_not_for_ever() {
-        for (n_refusals, is_answered) in [(3, true), (u32::MAX, false)] {
-            let n_asked = std::cell::Cell::new(0);
+    async fn a_restarting_daemon_is_retried_until_the_timeout() {
+        for (n_failures, is_answered) in [(3, true), (u32::MAX, false)] {
+            let n_attempts = std::cell::Cell::new(0);
             let answer = past_restart(|| async {
-                if n_asked.replace(n_asked.get() + 1) < n_refusals {
+                if n_attempts.replace(n_attempts.get() + 1) < n_failures {
                     Err(NotDelivered::Stopped("shutting down".into()).into())
                 } else {
                     Ok(())

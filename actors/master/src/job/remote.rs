@@ -34,12 +34,12 @@ impl JobActor {
             trace: self.trace.map(|trace| TraceContext { trace, parent }),
             ..AskOptions::within(AWAY_MAX)
         };
-        let hosts = self.context.system.remote::<HostJob>(host.into(), job_host_path());
-        ctx.spawn_then(hosts.ask_with(message, options), move |actor, over, ctx| {
+        let job_host = self.context.system.remote::<HostJob>(host.into(), job_host_path());
+        ctx.spawn_then(job_host.ask_with(message, options), move |actor, result, ctx| {
             if actor.attempt != attempt {
                 return;
             }
-            if let Err(fault) = over.unwrap_or_else(|error| Err(Fault::from_ask(&error))) {
+            if let Err(fault) = result.unwrap_or_else(|error| Err(Fault::from_ask(&error))) {
                 let trace = actor.shown();
                 let fault = fault.one_line();
                 tracing::info!(%job, trace, %host, fault, "the job returns to the master");
@@ -53,8 +53,8 @@ impl JobActor {
         let job = self.id;
         let attempt = self.attempt;
         let message = TouchHosted { job, attempt, revision: self.context.state().revision };
-        let hosts = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
-        if let Err(error) = hosts.tell(message) {
+        let job_host = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
+        if let Err(error) = job_host.tell(message) {
             // The job then returns to the master, which sees the change.
             tracing::debug!(%job, trace = self.shown(), %error, "could not notify the job's host");
         }
@@ -78,10 +78,10 @@ impl JobActor {
     }
 
     /// On a host, makes `/job-host` answer the master's request with `result`.
-    pub(super) fn tell_host(&self, end: Result<(), Fault>) {
+    pub(super) fn tell_host(&self, result: Result<(), Fault>) {
         let Side::Host(hosted) = &self.side else { return };
         let placement = self.placement();
-        if let Err(error) = hosted.host.act(move |host, _| host.over(placement, end)) {
+        if let Err(error) = hosted.host.act(move |host, _| host.over(placement, result)) {
             // The master's request has then already failed with an unknown outcome.
             tracing::debug!(job = %self.id, trace = self.shown(), %error, "the host is gone");
         }

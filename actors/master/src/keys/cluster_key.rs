@@ -22,7 +22,8 @@ pub(crate) async fn found(context: &MasterContext) {
 }
 
 async fn try_found(context: &MasterContext) -> Result<(), Fault> {
-    let changes = context.keys("look for the cluster's authority", |k, s| k.found(s)).await?;
+    let changes =
+        context.keys("look for the cluster's authority", |keys, state| keys.found(state)).await?;
     if !changes.is_empty() {
         context.change_trust(changes).await?;
         tracing::info!("the authority's key was sealed into the log");

@@ -94,11 +94,11 @@ impl DataKeys {
         context: &MasterContext,
         salt: &SharedSecret,
     ) -> Result<SharedSecret, Fault> {
-        let all = match Self::cached(context) {
+        let data_keys = match Self::cached(context) {
             Some(cached) => cached,
             None => Self::of(context).await?,
         };
-        let key = blake3::derive_key("gantry drbd link", &all.keys[0]);
+        let key = blake3::derive_key("gantry drbd link", &data_keys.keys[0]);
         Ok(SharedSecret(blake3::keyed_hash(&key, salt.0.as_bytes()).to_hex()[..32].to_owned()))
     }
 
@@ -172,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn a_value_outlives_a_rotation() {
+    fn a_value_can_be_decrypted_after_a_rotation() {
         let sealed = keys(1).encrypt([0; NONCE_BYTES], "old").expect("sealed");
         assert_eq!(keys(3).decrypt(&sealed).as_deref(), Some("old"));
     }
 
     #[test]
-    fn the_keys_before_a_rotation_open_no_later_value() {
+    fn old_keys_cannot_decrypt_a_value_sealed_after_a_rotation() {
         let sealed = keys(3).encrypt([0; NONCE_BYTES], "new").expect("sealed");
         assert_eq!(keys(2).decrypt(&sealed), None);
     }

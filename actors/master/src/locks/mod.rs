@@ -153,9 +153,9 @@ impl LockActor {
     /// Releases the locks of blocking jobs that have already ended according to the log.
     fn free_ended(&mut self) {
         let state = self.context.state();
-        let in_the_way = self.waiting.keys().flat_map(|job| self.table.blockers(*job));
+        let blockers = self.waiting.keys().flat_map(|job| self.table.blockers(*job));
         let ended: BTreeSet<JobId> =
-            in_the_way.filter(|job| !state.unfinished.contains(job)).collect();
+            blockers.filter(|job| !state.unfinished.contains(job)).collect();
         for job in ended {
             tracing::warn!(%job, "the job has ended, and its locks are released now");
             let effects = self.table.step(LockEvent::Release { job });
@@ -163,14 +163,14 @@ impl LockActor {
         }
     }
 
-    fn grant(&mut self, job: JobId, answer: Answer, granted: LocksGranted) {
+    fn grant(&mut self, job: JobId, reply: Answer, granted: LocksGranted) {
         let was_blocked = self.blocked.remove(&job);
         let Some(cluster) = self.cluster.as_ref().filter(|_| was_blocked) else {
-            return answer.send(Ok(granted));
+            return reply.send(Ok(granted));
         };
         // If the answer is lost, the job is restarted and asks again.
         let _lost =
-            cluster.act(move |cluster, ctx| cluster.job_unblocked(job, answer, granted, ctx));
+            cluster.act(move |cluster, ctx| cluster.job_unblocked(job, reply, granted, ctx));
     }
 
     fn tell(&mut self, effects: Vec<LockEffect>) {

@@ -50,16 +50,16 @@ pub(crate) async fn auto_archive(
     context: MasterContext,
     age: Option<Millis>,
 ) -> Result<AutoArchived, Fault> {
-    let until = Instant::now() + ARCHIVE_TIME;
-    let due = due(&context.state(), context.now(), age);
+    let deadline = Instant::now() + ARCHIVE_TIME;
+    let jobs = due(&context.state(), context.now(), age);
     let mut archived = 0;
-    let mut left = due.len() as u64;
-    for some in due.chunks(ARCHIVE_BATCH) {
-        if Instant::now() >= until {
+    let mut left = jobs.len() as u64;
+    for batch in jobs.chunks(ARCHIVE_BATCH) {
+        if Instant::now() >= deadline {
             break;
         }
-        archived += archive_batch(&context, some.to_vec()).await?.len() as u64;
-        left -= some.len() as u64;
+        archived += archive_batch(&context, batch.to_vec()).await?.len() as u64;
+        left -= batch.len() as u64;
     }
     Ok(AutoArchived { archived, left })
 }
@@ -77,7 +77,7 @@ pub(crate) async fn archive_batch(
     jobs: Vec<JobId>,
 ) -> Result<Vec<JobId>, Fault> {
     match context.commit_asked(Command::Archive { reign: context.reign, jobs }).await? {
-        Applied::Jobs(gone) => Ok(gone),
+        Applied::Jobs(archived) => Ok(archived),
         other => {
             let text = format!("the log answered {other:?} to archiving");
             Err(Fault::new(FaultCode::InternalError, text))
@@ -108,7 +108,7 @@ mod tests {
 
     // covers: S227 S228
     #[test]
-    fn jobs_are_due_when_their_end_is_old_enough_the_oldest_first() {
+    fn jobs_that_ended_long_enough_ago_are_archived_in_order() {
         let mut state = ClusterState::default();
         let second = 1_000_000;
         for job in [ended(1, Some(5 * second)), ended(2, Some(2 * second)), ended(3, None)] {

@@ -45,8 +45,9 @@ impl Keeper {
 
     async fn look(&mut self) {
         let state = self.context.state();
-        let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);
-        let answered = if wanted { self.ask().await } else { BTreeSet::new() };
+        let is_enabled =
+            state.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover);
+        let answered = if is_enabled { self.ask().await } else { BTreeSet::new() };
         // The state may have changed during the pings.
         let state = self.context.state();
         let effects = self.fencing.step(&state, &answered, self.context.now());
@@ -59,15 +60,15 @@ impl Keeper {
     /// Returns the nodes that answer.
     async fn ask(&self) -> BTreeSet<NodeUuid> {
         let state = self.context.state();
-        let asked = state.others_in_use().map(|node| {
+        let pings = state.others_in_use().map(|node| {
             let uuid = node.uuid;
-            let asked = self.context.system.remote::<GatherFacts>(uuid.into(), node_path(uuid));
+            let agent = self.context.system.remote::<GatherFacts>(uuid.into(), node_path(uuid));
             async move {
-                let answer = asked.ask(GatherFacts { queries: Vec::new() }, ANSWER).await;
+                let answer = agent.ask(GatherFacts { queries: Vec::new() }, ANSWER).await;
                 answer.is_ok().then_some(uuid)
             }
         });
-        futures_util::future::join_all(asked).await.into_iter().flatten().collect()
+        futures_util::future::join_all(pings).await.into_iter().flatten().collect()
     }
 
     async fn carry_out(&self, effect: &FencingEffect) {
@@ -99,7 +100,7 @@ impl Keeper {
         let cluster = self.context.system.actor_ref::<SubmitJobs>(cluster_path());
         let answer =
             cluster.ask(SubmitJobs { request, jobs, ignores_drain: false }, COMMIT_DEADLINE).await;
-        let refused = match answer {
+        let reason = match answer {
             Ok(Ok(jobs)) => match jobs.into_iter().find_map(Result::err) {
                 Some(fault) => fault.one_line(),
                 None => {
@@ -116,7 +117,7 @@ impl Keeper {
         };
         tracing::error!(
             %node,
-            refused,
+            reason,
             "not failing over the instances of an unresponsive node yet"
         );
     }

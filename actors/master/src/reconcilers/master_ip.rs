@@ -80,15 +80,17 @@ impl Address {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, standing: Standing) {
-        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = standing;
+    fn set(&self, state: Standing) {
+        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
     /// The status that `cluster info` shows.
     pub(crate) fn shown(&self) -> MasterIpStanding {
-        let Standing { has, trouble, .. } = self.standing();
-        let trouble = trouble.map(|fault| fault.one_line());
-        MasterIpStanding { is_up: has.is_some_and(|has| has.is_up), trouble }
+        let current = self.standing();
+        MasterIpStanding {
+            is_up: current.has.is_some_and(|held| held.is_up),
+            trouble: current.trouble.map(|fault| fault.one_line()),
+        }
     }
 }
 
@@ -104,18 +106,18 @@ enum Next {
 }
 
 /// Decides the next action. `has_lease` means that no other node can have been elected yet.
-fn next(wanted: Option<MasterIp>, has: Option<&Has>, leads: bool, now: Instant) -> Next {
-    match (wanted.filter(|_| leads), has) {
-        (Some(address), Some(has)) if has.address == address => {
-            let every = if has.is_up { KEEP_EVERY } else { AGAIN };
-            match (has.asked + every).checked_duration_since(now) {
-                Some(left) if !left.is_zero() => Next::Wait(left.min(LOOK_AT_LEASE)),
+fn next(desired: Option<MasterIp>, held: Option<&Has>, has_lease: bool, now: Instant) -> Next {
+    match (desired.filter(|_| has_lease), held) {
+        (Some(address), Some(held)) if held.address == address => {
+            let interval = if held.is_up { KEEP_EVERY } else { AGAIN };
+            match (held.asked + interval).checked_duration_since(now) {
+                Some(remaining) if !remaining.is_zero() => Next::Wait(remaining.min(LOOK_AT_LEASE)),
                 Some(_) | None => Next::Hold(address),
             }
         }
         (Some(address), _) => Next::Hold(address),
         (None, Some(_)) => Next::Release,
-        (None, None) if leads => Next::Wait(LOOK),
+        (None, None) if has_lease => Next::Wait(LOOK),
         (None, None) => Next::Wait(LOOK_AT_LEASE),
     }
 }
@@ -148,14 +150,14 @@ impl Duty for Keeper {
     async fn round(&mut self) {
         let context = &self.context;
         let state = context.state();
-        let leads = state.divergence().is_none() && context.store.holds_lease();
+        let has_lease = state.divergence().is_none() && context.store.holds_lease();
         let Standing { has, trouble, .. } = context.address.standing();
-        let step = next(wanted(&state, context), has.as_ref(), leads, Instant::now());
+        let action = next(wanted(&state, context), has.as_ref(), has_lease, Instant::now());
         let followed = state.revision;
-        if let Next::Wait(_) = step {
+        if let Next::Wait(_) = action {
             context.address.set(Standing { has, trouble, followed });
         }
-        match step {
+        match action {
             Next::Hold(address) => hold(context, address, followed).await,
             Next::Release => release(context, followed, CHANGE).await,
             // A waiting job can cut this short.
@@ -168,25 +170,25 @@ impl Duty for Keeper {
 
 async fn hold(context: &MasterContext, address: MasterIp, followed: Revision) {
     let before = context.address.standing();
-    let has = |is_up| Some(Has { address: address.clone(), asked: Instant::now(), is_up });
+    let held_now = |is_up| Some(Has { address: address.clone(), asked: Instant::now(), is_up });
     if before.has.is_none() {
         // Record the attempt first, so that the address is released if the term ends right now.
-        context.address.set(Standing { has: has(false), ..before.clone() });
+        context.address.set(Standing { has: held_now(false), ..before.clone() });
     }
     let reign = context.reign;
     let cluster = cluster_name(&context.state());
     let message = HoldMasterIp { reign, address: address.clone(), cluster };
     let node = context.config.node;
-    let asked = context.system.remote::<HoldMasterIp>(node.into(), master_ip_path(node));
-    let held = asked.ask(message, CHANGE).await;
-    let trouble = held.unwrap_or_else(|error| Err(Fault::from_ask(&error))).err();
+    let agent = context.system.remote::<HoldMasterIp>(node.into(), master_ip_path(node));
+    let reply = agent.ask(message, CHANGE).await;
+    let trouble = reply.unwrap_or_else(|error| Err(Fault::from_ask(&error))).err();
     report("the master IP is not up", trouble.as_ref(), before.trouble.as_ref());
-    context.address.set(Standing { has: has(trouble.is_none()), trouble, followed });
+    context.address.set(Standing { has: held_now(trouble.is_none()), trouble, followed });
 }
 
-async fn release(context: &MasterContext, followed: Revision, within: Duration) {
+async fn release(context: &MasterContext, followed: Revision, timeout: Duration) {
     let before = context.address.standing();
-    let released = ask_to_release(context, context.config.node, within).await;
+    let released = ask_to_release(context, context.config.node, timeout).await;
     // `StaleToken` means that a newer master has already dealt with the address.
     let trouble = released.err().filter(|fault| fault.code != FaultCode::StaleToken);
     report("the master IP may still be up here", trouble.as_ref(), before.trouble.as_ref());
@@ -195,20 +197,20 @@ async fn release(context: &MasterContext, followed: Revision, within: Duration) 
 }
 
 /// Logs a warning unless the error is the same as last time.
-fn report(what: &str, trouble: Option<&Fault>, before: Option<&Fault>) {
-    if let Some(fault) = trouble.filter(|_| trouble != before) {
-        tracing::warn!(fault = fault.one_line(), "{what}");
+fn report(text: &str, current: Option<&Fault>, previous: Option<&Fault>) {
+    if let Some(fault) = current.filter(|_| current != previous) {
+        tracing::warn!(fault = fault.one_line(), "{text}");
     }
 }
 
 async fn ask_to_release(
     context: &MasterContext,
     node: NodeUuid,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<(), Fault> {
-    let asked = context.system.remote::<ReleaseMasterIp>(node.into(), master_ip_path(node));
+    let agent = context.system.remote::<ReleaseMasterIp>(node.into(), master_ip_path(node));
     let message = ReleaseMasterIp { reign: context.reign };
-    asked.ask(message, within).await.unwrap_or_else(|error| Err(Fault::from_ask(&error)))
+    agent.ask(message, timeout).await.unwrap_or_else(|error| Err(Fault::from_ask(&error)))
 }
 
 /// Asks the former master to release the address, which it may still have if its daemon died.
@@ -228,20 +230,20 @@ async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
 
 /// Releases the address after the master term has ended and the reconciler has stopped.
 pub(crate) async fn end(context: &MasterContext) {
-    let standing = context.address.standing();
-    if standing.has.is_some() {
-        release(context, standing.followed, END).await;
+    let state = context.address.standing();
+    if state.has.is_some() {
+        release(context, state.followed, END).await;
     }
 }
 
 /// Waits until the address is up or down, as the current configuration requires.
 pub(crate) async fn await_master_ip(context: &MasterContext) -> Result<(), Fault> {
     let revision = context.state().revision;
-    let is_followed = || {
+    let is_reconciled = || {
         context.address.wanted.notify_waiters();
         context.address.standing().followed >= revision
     };
-    if !becomes(is_followed, FOLLOW).await {
+    if !becomes(is_reconciled, FOLLOW).await {
         let text = format!("no answer within {} seconds", FOLLOW.as_secs());
         return Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later());
     }
@@ -262,45 +264,45 @@ mod tests {
         MasterIp { ip, netmask: 32, netdev: None, use_external_script: false }
     }
 
-    fn has(is_up: bool, asked: Instant) -> Has {
-        Has { address: address(9), asked, is_up }
+    fn has(is_up: bool, requested_at: Instant) -> Has {
+        Has { address: address(9), asked: requested_at, is_up }
     }
 
     // covers: P81
     #[test]
-    fn whoever_may_have_been_replaced_takes_the_address_down() {
+    fn a_master_without_a_lease_releases_the_address() {
         let now = Instant::now();
-        let has = has(true, now);
-        assert_eq!(next(Some(address(9)), Some(&has), false, now), Next::Release);
+        let held = has(true, now);
+        assert_eq!(next(Some(address(9)), Some(&held), false, now), Next::Release);
         assert_eq!(next(Some(address(9)), None, false, now), Next::Wait(LOOK_AT_LEASE));
         assert_eq!(next(Some(address(9)), None, true, now), Next::Hold(address(9)));
     }
 
     #[test]
-    fn the_address_is_kept_again_and_again_and_the_lease_looked_at_between() {
-        let then = Instant::now();
-        let has = has(true, then);
-        let next = |after| next(Some(address(9)), Some(&has), true, then + after);
-        assert_eq!(next(SECOND), Next::Wait(LOOK_AT_LEASE));
-        assert_eq!(next(KEEP_EVERY), Next::Hold(address(9)));
+    fn the_address_is_renewed_periodically_with_lease_checks_in_between() {
+        let start = Instant::now();
+        let held = has(true, start);
+        let action_after = |elapsed| next(Some(address(9)), Some(&held), true, start + elapsed);
+        assert_eq!(action_after(SECOND), Next::Wait(LOOK_AT_LEASE));
+        assert_eq!(action_after(KEEP_EVERY), Next::Hold(address(9)));
     }
 
     #[test]
-    fn what_failed_is_tried_again_later() {
-        let then = Instant::now();
-        let has = has(false, then);
-        let next = |after| next(Some(address(9)), Some(&has), true, then + after);
-        assert_eq!(next(KEEP_EVERY), Next::Wait(LOOK_AT_LEASE));
-        assert_eq!(next(AGAIN), Next::Hold(address(9)));
+    fn a_failed_attempt_is_retried_after_a_delay() {
+        let start = Instant::now();
+        let held = has(false, start);
+        let action_after = |elapsed| next(Some(address(9)), Some(&held), true, start + elapsed);
+        assert_eq!(action_after(KEEP_EVERY), Next::Wait(LOOK_AT_LEASE));
+        assert_eq!(action_after(AGAIN), Next::Hold(address(9)));
     }
 
     // covers: P63
     #[test]
-    fn another_address_is_taken_at_once_and_none_is_none() {
+    fn a_changed_or_removed_address_takes_effect_at_once() {
         let now = Instant::now();
-        let has = has(true, now);
-        assert_eq!(next(Some(address(8)), Some(&has), true, now), Next::Hold(address(8)));
-        assert_eq!(next(None, Some(&has), true, now), Next::Release);
+        let held = has(true, now);
+        assert_eq!(next(Some(address(8)), Some(&held), true, now), Next::Hold(address(8)));
+        assert_eq!(next(None, Some(&held), true, now), Next::Release);
         assert_eq!(next(None, None, true, now), Next::Wait(LOOK));
     }
 }

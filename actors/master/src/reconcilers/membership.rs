@@ -66,17 +66,18 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
 
 /// Whether a node is a Raft member, even if this leader died now. `None` while that is changing.
 pub(crate) fn holds(context: &MasterContext, node: NodeUuid) -> Option<bool> {
-    let has = |form: &MembershipForm| membership(form).has(&node);
-    let committed = has(&context.store.committed_members());
-    (has(&context.store.members()) == committed).then_some(committed)
+    let contains_node = |form: &MembershipForm| membership(form).has(&node);
+    let committed = contains_node(&context.store.committed_members());
+    (contains_node(&context.store.members()) == committed).then_some(committed)
 }
 
 /// The Raft membership as users see it. A node that is becoming a voter still counts as a learner.
 pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders {
     let members = context.store.committed_members();
-    let Membership { voters: all, mut learners, .. } = membership(&members);
-    let (voters, changing): (BTreeSet<NodeUuid>, BTreeSet<NodeUuid>) =
-        all.into_iter().partition(|node| members.voters.iter().all(|voters| voters.contains(node)));
+    let Membership { voters: all_voters, mut learners, .. } = membership(&members);
+    let (voters, changing): (BTreeSet<NodeUuid>, BTreeSet<NodeUuid>) = all_voters
+        .into_iter()
+        .partition(|node| members.voters.iter().all(|voters| voters.contains(node)));
     learners.extend(changing);
     let names = |nodes: BTreeSet<NodeUuid>| {
         let mut names: Vec<String> =
@@ -85,8 +86,8 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
         names
     };
     let silent = voters.union(&learners).copied().filter(|node| {
-        let is_heard = context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
-        *node != context.config.node && !is_heard
+        let is_responsive = context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
+        *node != context.config.node && !is_responsive
     });
     let silent = names(silent.collect());
     let keyless = context.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -100,8 +101,8 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
 async fn install_here(context: &MasterContext) {
     let node = context.config.node;
     let install = InstallReign { reign: context.reign, steps: Vec::new() };
-    let here = context.system.remote::<InstallReign>(node.into(), node_path(node));
-    match here.ask(install, ANSWER).await {
+    let agent = context.system.remote::<InstallReign>(node.into(), node_path(node));
+    match agent.ask(install, ANSWER).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => {
             tracing::warn!(
@@ -146,7 +147,8 @@ impl Duty for Keeper {
 
     async fn round(&mut self) {
         if !self.look().await {
-            let _either = tokio::time::timeout(LOOK_EVERY, self.context.requests.changed()).await;
+            let _woken_or_elapsed =
+                tokio::time::timeout(LOOK_EVERY, self.context.requests.changed()).await;
         }
     }
 }
@@ -187,20 +189,22 @@ impl Keeper {
         self.look_for_keys(&state).await;
         let leader = self.context.config.node;
         let requests = self.context.requests.all();
-        let own_key = self.own_key.filter(|(_, has)| *has).map(|(generation, _)| generation);
-        let said = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?)));
-        let said =
-            said.chain([(leader, LogHeld { holds: true, key: own_key, is_restarting: false })]);
+        let own_key =
+            self.own_key.filter(|(_, has_key)| *has_key).map(|(generation, _)| generation);
+        let replies = self.asked.iter().filter_map(|(node, request)| Some((*node, request.said?)));
+        let replies =
+            replies.chain([(leader, LogHeld { holds: true, key: own_key, is_restarting: false })]);
         let link = self.context.system.link();
-        let is_heard =
-            |node: NodeUuid| link.as_ref().is_some_and(|it| it.is_connected(node.into()));
-        let holders = members.voters.union(&members.learners).copied();
-        members.silent = holders.filter(|node| *node != leader && !is_heard(*node)).collect();
-        let step = state.next_holder_step(leader, &requests, &members, &said.collect());
+        let is_connected =
+            |node: NodeUuid| link.as_ref().is_some_and(|link| link.is_connected(node.into()));
+        let member_ids = members.voters.union(&members.learners).copied();
+        members.silent =
+            member_ids.filter(|node| *node != leader && !is_connected(*node)).collect();
+        let step = state.next_holder_step(leader, &requests, &members, &replies.collect());
         let Some(step) = step else { return false };
         if let HolderStep::HandOver(_) = &step {
-            let lately = self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN);
-            if requests.next.is_none() && lately {
+            let tried_recently = self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN);
+            if requests.next.is_none() && tried_recently {
                 return false;
             }
             self.handed_over = Some(Instant::now());
@@ -221,25 +225,27 @@ impl Keeper {
 
     /// Records which candidates lack the cluster key. As the master, they could not unseal secrets.
     async fn look_for_keys(&mut self, state: &ClusterState) {
-        let present = state.trust.key_generation;
-        let has_own = match self.own_key {
-            Some((generation, has)) if generation == present => has,
+        let current = state.trust.key_generation;
+        let has_own_key = match self.own_key {
+            Some((generation, has_key)) if generation == current => has_key,
             _ => {
-                let has = |keys: &dyn CertificateSigner, state: &ClusterState| {
+                let probe = |keys: &dyn CertificateSigner, state: &ClusterState| {
                     keys.cluster_key(state).map(drop)
                 };
-                let has = self.context.keys("look for the cluster key", has).await.is_ok();
-                self.own_key = Some((present, has));
-                has
+                let has_key = self.context.keys("look for the cluster key", probe).await.is_ok();
+                self.own_key = Some((current, has_key));
+                has_key
             }
         };
-        let lacks = |asked: &Asked| asked.said.is_some_and(|said| said.lacks_key(present));
-        let needs_key =
-            |node| state.nodes.get(node).is_some_and(|it| it.is_to_hold_log() && !it.is_witness());
+        let lacks_key =
+            |request: &Asked| request.said.is_some_and(|reply| reply.lacks_key(current));
+        let needs_key = |uuid| {
+            state.nodes.get(uuid).is_some_and(|node| node.is_to_hold_log() && !node.is_witness())
+        };
         let candidates = self.asked.iter().filter(|(node, _)| needs_key(*node));
-        let others = candidates.filter(|(_, asked)| lacks(asked)).map(|(node, _)| *node);
-        let own = (!has_own).then_some(self.context.config.node);
-        let keyless = others.chain(own).collect();
+        let others = candidates.filter(|(_, request)| lacks_key(request)).map(|(node, _)| *node);
+        let local_node = (!has_own_key).then_some(self.context.config.node);
+        let keyless = others.chain(local_node).collect();
         *self.context.keyless.lock().unwrap_or_else(PoisonError::into_inner) = keyless;
     }
 
@@ -252,9 +258,9 @@ impl Keeper {
                 && !state.nodes.contains_key(&node)
                 && state.trust.revoked.contains_key(&node.into());
             if was_removed {
-                let there = self.context.system.remote::<Depart>(peer.node, node_path(node));
+                let agent = self.context.system.remote::<Depart>(peer.node, node_path(node));
                 // Sent again in every round until the node has left.
-                drop(there.tell(Depart { reign: self.context.reign }));
+                drop(agent.tell(Depart { reign: self.context.reign }));
             }
         }
     }
@@ -272,19 +278,18 @@ impl Keeper {
             self.distrust = Arc::new(distrust);
         }
         let distrust = Arc::clone(&self.distrust);
-        let mut asking = FuturesUnordered::new();
+        let mut pending = FuturesUnordered::new();
         // A node that is leaving the cluster discards its state anyway.
-        let is_asked = |node: &&Arc<Node>| {
+        let should_poll = |node: &&Arc<Node>| {
             node.uuid != leader && !node.offline && !requests.leaving.contains(&node.uuid)
         };
-        for node in state.nodes.values().filter(is_asked) {
+        for node in state.nodes.values().filter(should_poll) {
             // A current Raft member must not be told to discard the log.
             let hold = wanted.contains(&node.uuid) || members.has(&node.uuid);
-            let is_told = self
-                .asked
-                .get(&node.uuid)
-                .is_some_and(|a| Arc::ptr_eq(&a.distrust, &distrust) && a.address == node.address);
-            if is_told && self.is_known(node, hold, members, state) {
+            let has_current_data = self.asked.get(&node.uuid).is_some_and(|last| {
+                Arc::ptr_eq(&last.distrust, &distrust) && last.address == node.address
+            });
+            if has_current_data && self.is_known(node, hold, members, state) {
                 continue;
             }
             let message = FollowMaster {
@@ -298,27 +303,28 @@ impl Keeper {
             let system = &self.context.system;
             let uuid = node.uuid;
             let address = node.address.clone();
-            let asked = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
-            asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
+            let agent = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
+            pending.push(async move { (uuid, hold, address, agent.ask(message, ANSWER).await) });
         }
         self.publish_roles();
         // Publish each reply at once: a job may wait for one node while another is down.
-        while let Some((node, hold, address, answer)) = asking.next().await {
+        while let Some((node, hold, address, answer)) = pending.next().await {
             let has_failed = matches!(
                 answer,
                 Ok(Err(_)) | Err(AskError::NotDelivered(NotDelivered::Forbidden { .. }))
             );
-            let said = self.read_answer(node, answer).await;
-            let said = said.filter(|said| !said.is_restarting);
+            let reply = self.read_answer(node, answer).await;
+            let reply = reply.filter(|reply| !reply.is_restarting);
             let distrust = Arc::clone(&distrust);
             let at = Instant::now();
-            self.asked.insert(node, Asked { at, hold, address, distrust, said, has_failed });
-            self.context.requests.publish_role(node, said.map(|said| said.holds));
+            self.asked.insert(node, Asked { at, hold, address, distrust, said: reply, has_failed });
+            self.context.requests.publish_role(node, reply.map(|reply| reply.holds));
         }
     }
 
     fn publish_roles(&self) {
-        let roles = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?.holds)));
+        let roles =
+            self.asked.iter().filter_map(|(node, request)| Some((*node, request.said?.holds)));
         self.context.requests.publish_roles(roles.collect());
     }
 
@@ -355,26 +361,27 @@ impl Keeper {
         members: &Membership,
         state: &ClusterState,
     ) -> bool {
-        let Some(asked) = self.asked.get(&node.uuid).filter(|asked| asked.hold == hold) else {
+        let Some(request) = self.asked.get(&node.uuid).filter(|request| request.hold == hold)
+        else {
             return false;
         };
-        let present = state.trust.key_generation;
+        let current = state.trust.key_generation;
         let needs_key = hold && !node.is_witness();
-        let lacks_key = |said: LogHeld| needs_key && said.lacks_key(present);
-        if asked.said.is_some_and(lacks_key) && members.voters.contains(&node.uuid) {
-            return asked.at.elapsed() < ASK_AGAIN;
+        let lacks_key = |reply: LogHeld| needs_key && reply.lacks_key(current);
+        if request.said.is_some_and(lacks_key) && members.voters.contains(&node.uuid) {
+            return request.at.elapsed() < ASK_AGAIN;
         }
-        let has_all = |said: LogHeld| said.holds == hold && !lacks_key(said);
-        let settled = asked.said.is_some_and(has_all) || members.voters.contains(&node.uuid);
-        (settled && asked.said.is_some()) || asked.at.elapsed() < self.patience(node, asked)
+        let is_complete = |reply: LogHeld| reply.holds == hold && !lacks_key(reply);
+        let settled = request.said.is_some_and(is_complete) || members.voters.contains(&node.uuid);
+        (settled && request.said.is_some()) || request.at.elapsed() < self.patience(node, request)
     }
 
     /// A connected node is polled again soon, even if its restart lost a reply. A disconnected one
     /// is probably powered off.
-    fn patience(&self, node: &Node, asked: &Asked) -> Duration {
+    fn patience(&self, node: &Node, request: &Asked) -> Duration {
         let link = self.context.system.link();
         let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));
-        if is_connected && !asked.has_failed { LOOK_EVERY } else { ASK_AGAIN }
+        if is_connected && !request.has_failed { LOOK_EVERY } else { ASK_AGAIN }
     }
 
     async fn act(&self, step: &HolderStep) -> Result<(), Fault> {

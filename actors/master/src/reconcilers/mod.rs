@@ -30,24 +30,24 @@ trait Duty: Send + 'static {
 pub(crate) fn start_all(
     context: &MasterContext,
     former: Option<NodeUuid>,
-    ends: &watch::Sender<bool>,
+    shutdown: &watch::Sender<bool>,
 ) {
-    start(context, ends, master_ip::Keeper { context: context.clone(), former });
-    start(context, ends, membership::Keeper::new(context.clone()));
-    start(context, ends, fencing::Keeper::new(context.clone()));
-    start(context, ends, archive::Archiver(context.clone()));
-    start(context, ends, node_health::Keeper(context.clone()));
+    start(context, shutdown, master_ip::Keeper { context: context.clone(), former });
+    start(context, shutdown, membership::Keeper::new(context.clone()));
+    start(context, shutdown, fencing::Keeper::new(context.clone()));
+    start(context, shutdown, archive::Archiver(context.clone()));
+    start(context, shutdown, node_health::Keeper(context.clone()));
 }
 
-fn start(context: &MasterContext, ends: &watch::Sender<bool>, mut duty: impl Duty) {
-    let mut ends = ends.subscribe();
+fn start(context: &MasterContext, shutdown: &watch::Sender<bool>, mut reconciler: impl Duty) {
+    let mut shutdown = shutdown.subscribe();
     drop(context.system.spawn_task(async move {
-        duty.begin().await;
+        reconciler.begin().await;
         loop {
             tokio::select! {
                 biased;
-                _ = ends.wait_for(|ends| *ends) => return,
-                () = duty.round() => {}
+                _ = shutdown.wait_for(|is_set| *is_set) => return,
+                () = reconciler.round() => {}
             }
         }
     }));

@@ -26,16 +26,17 @@ impl Duty for Keeper {
         tokio::time::sleep(LOOK_EVERY).await;
         let Self(context) = self;
         let Ok(state) = context.believed_state() else { return };
-        let is_wanted = state.cluster.as_ref().is_some_and(|it| it.settings.maintain_node_health);
-        if !is_wanted || state.watcher_pause(context.now()).is_some() {
+        let is_enabled =
+            state.cluster.as_ref().is_some_and(|cluster| cluster.settings.maintain_node_health);
+        if !is_enabled || state.watcher_pause(context.now()).is_some() {
             return;
         }
-        let order = StandDown { reign: context.reign };
-        let asked = state.nodes.values().filter(|node| node.offline).map(|node| {
+        let message = StandDown { reign: context.reign };
+        let requests = state.nodes.values().filter(|node| node.offline).map(|node| {
             let agent = context.system.remote::<StandDown>(node.uuid.into(), node_path(node.uuid));
-            async move { (&node.name, agent.ask(order, ANSWER).await) }
+            async move { (&node.name, agent.ask(message, ANSWER).await) }
         });
-        for (node, answer) in futures_util::future::join_all(asked).await {
+        for (node, answer) in futures_util::future::join_all(requests).await {
             match answer {
                 Ok(Ok(stopped)) if stopped.is_empty() => {}
                 Ok(Ok(stopped)) => {
