@@ -1,4 +1,4 @@
-//! Answers in the form that Ganeti's programs read (rows X43, X46).
+//! Converts query results and configuration to the JSON formats that Ganeti's tools read.
 
 use serde_json::{Value, json};
 
@@ -9,10 +9,10 @@ use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
 use crate::query::{Cell, FieldKind, Table};
 use crate::units::Timestamp;
 
-/// The version of Ganeti whose formats these are, 3.1, as a number of its protocols.
+/// Ganeti 3.1, whose formats these are, as a protocol version number.
 pub const VERSION: u32 = 3_010_000;
 
-/// Seconds since 1970.
+/// Converts a timestamp to fractional seconds since the Unix epoch.
 #[must_use]
 pub fn seconds(at: Timestamp) -> Value {
     json!(at.0 as f64 / 1e6)
@@ -43,7 +43,7 @@ pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
     json!({ "fields": Value::from_iter(all) })
 }
 
-/// The same with `data`: for each row, a pair of status and value for each field.
+/// Like [`fields`], plus `data`: for each row, a pair of status and value for each field.
 #[must_use]
 pub fn table(Table { fields: columns, rows, unknown_fields, .. }: Table) -> Value {
     let row = |row: Vec<Cell>| {
@@ -58,19 +58,19 @@ pub fn table(Table { fields: columns, rows, unknown_fields, .. }: Table) -> Valu
     answer
 }
 
-/// Parameters with their types.
+/// Converts parameters to a JSON object with typed values.
 #[must_use]
 pub fn parameters<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Value {
     values.into_iter().map(|(name, value)| (name, json!(value))).collect()
 }
 
-/// Backend parameters with their types.
+/// Converts backend parameters to a JSON object with typed values.
 #[must_use]
 pub fn backend(params: &BackendParams) -> Value {
     parameters(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
 }
 
-/// The 55 keys of `QueryClusterInfo`. The machine and the versions are those of this program.
+/// The 55 keys of `QueryClusterInfo`. The architecture and versions describe this program.
 #[must_use]
 pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
     let set = &cluster.settings;

@@ -1,7 +1,8 @@
-//! Changes of the configuration, as values.
+//! Configuration changes, represented as values.
 //!
-//! A delta is *decided*: it holds the new value, never an instruction to compute one, and a
-//! precondition where the decision read something. Applying checks and sets, nothing else.
+//! A delta records a finished decision. It holds the new value, never an instruction to compute
+//! one, and a precondition if the decision depended on the state. Applying a delta only checks the
+//! precondition and stores the value.
 
 use std::collections::BTreeMap;
 
@@ -30,11 +31,11 @@ use crate::units::{MiB, Millis};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigDelta {
-    /// The cluster ends; nothing is accepted after it.
+    /// The cluster is destroyed; no change is accepted afterwards.
     ClusterDestroy,
-    /// The cluster is merged into another one; nothing is accepted after it. Refused unless the
-    /// last entry is `expected`, no job is unfinished, the cluster is not taking over another one
-    /// itself, and each instance is among `epochs` with its last one.
+    /// The cluster is merged into another one; no change is accepted afterwards. Refused unless the
+    /// last log entry is `expected`, all jobs have finished, the cluster is not taking over another
+    /// one itself, and `epochs` has the latest epoch of every instance.
     ClusterHandOver {
         successor: Successor,
         expected: Revision,
@@ -42,12 +43,12 @@ pub enum ConfigDelta {
     },
     /// A node is added. Refused if its name or id exists.
     NodeAdd(Box<Node>),
-    /// A node is removed. Refused while an instance has something on it.
+    /// A node is removed. Refused while an instance uses it.
     NodeRemove { node: NodeUuid },
-    /// A node changes. Refused if the master would be no candidate.
+    /// A node changes. Refused if the master would no longer be a candidate.
     NodeChange {
         node: NodeUuid,
-        /// The serial that the decision read; `None` where it read nothing.
+        /// The serial that the decision read; `None` if the decision did not depend on the node.
         expected: Option<Serial>,
         change: Box<NodeChange>,
     },
@@ -69,37 +70,36 @@ pub enum ConfigDelta {
     },
     /// A group is connected to a network, or disconnected from it if there are no parameters.
     NetworkConnect { network: NetworkUuid, group: GroupUuid, params: Option<NicParams> },
-    /// A network is removed. Refused while it is connected, or an address of it is in use.
+    /// A network is removed. Refused while it is connected or any of its addresses is in use.
     NetworkRemove { network: NetworkUuid },
-    /// Addresses are set aside for an instance that is being created (P72). Refused if one is in
-    /// use.
+    /// Addresses are reserved for an instance that is being created. Refused if one is in use.
     AddressesReserve { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
-    /// They are free again, because the instance was not created.
+    /// Reserved addresses are released because the instance was not created.
     AddressesRelease { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
-    /// Ports are set aside for disks that are being created. Refused if another instance has one.
+    /// Ports are reserved for disks that are being created. Refused if another instance has one.
     PortsReserve { instance: InstanceUuid, ports: Vec<u16> },
-    /// They are free again, because the disks were not created.
+    /// Reserved ports are released because the disks were not created.
     PortsRelease { instance: InstanceUuid, ports: Vec<u16> },
-    /// A job filter is added or replaced. Its watermark becomes the number of the last job.
+    /// A job filter is added or replaced. Its watermark becomes the ID of the last job.
     FilterSet(Box<JobFilter>),
     /// A job filter is removed. Refused if it does not exist.
     FilterRemove { filter: FilterUuid },
-    /// The repositories of backups change.
+    /// The backup repositories change.
     Repository(RepositoryChange),
-    /// All private defaults of an OS or a variant.
+    /// Replaces all private default parameters of an OS or a variant.
     OsPrivate { os: String, parameters: PrivateParams },
     /// The images change.
     Image(crate::config::images::ImageChange),
-    /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
-    /// gets their numbers in the key `jobs`.
+    /// An opcode submits jobs. They inherit its priority, comment and reason, and their IDs are
+    /// added to its result under the key `jobs`.
     JobsSubmit(Vec<NewJob>),
-    /// The cluster gets other settings. Its id, tags and authority stay.
+    /// The cluster's settings are replaced. Its ID, tags and CA stay unchanged.
     ClusterSet {
         /// The serial that the decision read.
         expected: Serial,
         cluster: Box<Cluster>,
     },
-    /// Switches of the cluster change, which also happens outside of jobs.
+    /// Runtime switches of the cluster change. This also happens outside of jobs.
     ClusterChange {
         /// The serial that the decision read.
         expected: Option<Serial>,
@@ -114,23 +114,23 @@ pub enum ConfigDelta {
         /// SHA-256 of the certificate request.
         key_hash: String,
     },
-    /// Sealed secrets or authorities change.
+    /// Sealed secrets or CAs change.
     Trust(Box<TrustChange>),
     /// An instance is added. Refused if its name or id exists.
     InstanceAdd(Box<Instance>),
-    /// Changes nothing. Refused if the instances that are to run on the node may use more than
-    /// `limit` together: another job has taken the memory since the decision.
+    /// Changes nothing. Refused if the instances that should run on the node may together use more
+    /// than `limit`, which means that another job has taken the memory since the decision.
     MemoryCheck { node: NodeUuid, limit: MiB },
     /// An instance is removed.
     InstanceRemove { instance: InstanceUuid },
-    /// A disk that its instance has given up is kept.
+    /// A disk that was detached from its instance is kept in the configuration.
     DiskDetach(Box<DetachedDisk>),
     /// A detached disk goes to an instance. Refused if it is not detached.
     DiskAttach { disk: DiskUuid },
-    /// The log learns something about the replicas of a disk. No lock protects this.
+    /// The record of a disk's replicas is updated. No lock protects this.
     Replicas { disk: DiskUuid, update: crate::config::replicas::ReplicaUpdate },
-    /// Objects get tags and lose others. What is there already, or gone already, changes nothing.
-    /// Refused if there would be too many.
+    /// Tags are added and removed. Adding an existing tag or removing a missing one changes
+    /// nothing. Refused if there would be too many.
     Tags {
         object: Tagged,
         /// These are there afterwards.
@@ -141,14 +141,14 @@ pub enum ConfigDelta {
     /// An instance changes.
     InstanceChange {
         instance: InstanceUuid,
-        /// The serial that the decision read; `None` when unwinding, which must always work.
+        /// The serial that the decision read; `None` during a rollback, which must always succeed.
         expected: Option<Serial>,
         change: InstanceChange,
     },
 }
 
 impl ConfigDelta {
-    /// Without the bytes of secrets, for views.
+    /// A copy without the bytes of secrets, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
         match self {
@@ -180,62 +180,60 @@ impl ConfigDelta {
     }
 }
 
-/// What changes of the cluster; what is not said stays as it is.
+/// A change to the cluster's runtime switches. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterChange {
-    /// What is set of the address of the master.
+    /// New settings for the master IP.
     pub master_ip: Option<MasterIpSettings>,
-    /// For how long from now on instances that are down stay so; 0 ends the pause.
+    /// Pauses the restarting of instances for this long from now; 0 ends the pause.
     pub watcher_pause: Option<Millis>,
     /// Whether the queue refuses new jobs.
     pub queue_drained: Option<bool>,
 }
 
-/// What changes of an instance.
+/// A change to an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum InstanceChange {
-    /// What the administrator wants.
+    /// Sets the state that the administrator wants.
     AdminState(AdminState),
-    /// A start is about to happen under this epoch; refused unless it is higher than the present.
+    /// The guest is about to start under this epoch. Refused unless it exceeds the current epoch.
     Start {
         epoch: RunEpoch,
-        /// Whether to remember that it should run.
+        /// Whether to also set the admin state to up.
         remember: bool,
     },
-    /// It belongs to another node from now on. A guest of it that is left on the old one is of an
-    /// older epoch. Refused unless the epoch is higher than the present.
+    /// Moves the instance to another node. A guest left on the old node then has an outdated epoch.
+    /// Refused unless the epoch exceeds the current one.
     Move {
-        /// The new primary node.
         primary: NodeUuid,
-        /// The new secondary node.
         secondary: Option<NodeUuid>,
-        /// The new epoch, under which the new primary may run it.
+        /// The new epoch, under which the new primary may run the guest.
         epoch: RunEpoch,
         /// Whether the old primary has stopped its guest. If not, it may still run one.
         stopped: bool,
     },
-    /// A guest may run under this epoch from now on, while the present one stays in force: it is
-    /// being moved. Refused unless it is higher than all that were given before.
+    /// Allows the migration target to run a guest under a new epoch, while the current epoch stays
+    /// valid. Refused unless the new epoch exceeds all that were issued before.
     BeginMigration(OpenMigration),
-    /// It has another OS, or other parameters of it.
+    /// Sets the OS and its parameters.
     Os {
         os: String,
         osparams: BTreeMap<String, String>,
-        /// All its parameters that nobody is shown.
+        /// All private OS parameters, which are never displayed.
         osparams_private: PrivateParams,
     },
-    /// One of its disks has another size. Refused if it has no such disk.
+    /// Sets the size of a disk. Refused if the instance has no such disk.
     DiskSize { disk: DiskUuid, size: MiB, growth: Option<Growth> },
-    /// These of its disks are damaged, or no longer. Others are ignored.
+    /// Sets or clears the damage of disks. Disks that the instance does not have are ignored.
     DiskDamage { disks: Vec<DiskUuid>, damage: Option<crate::config::DiskDamage> },
-    /// These are its snapshots.
+    /// Replaces the list of snapshots.
     Snapshots(Vec<crate::config::Snapshot>),
-    /// It has other parameters or devices. Refused if a MAC or IP address is in use.
+    /// Replaces the parameters and devices. Refused if a MAC or IP address is in use.
     Hardware(Box<Hardware>),
-    /// It has another name. Refused if an instance has that name.
+    /// Renames the instance. Refused if an instance already has that name.
     Rename {
         name: InstanceName,
         /// Its disks, whose locations may contain the name.
@@ -257,7 +255,7 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// What an instance has.
+    /// Copies the current parameters and devices of an instance.
     #[must_use]
     pub fn of(instance: &Instance) -> Self {
         let Instance { hvparams, beparams, disk_template, disks, secondary, nics, .. } =

@@ -1,14 +1,14 @@
-//! The one error that is sent: [`Fault`].
+//! [`Fault`], the only error type that is sent between actors.
 //!
-//! Made once, where an actor answers; leaf errors stay beside the code that fails. Codes are
-//! Ganeti's ECODE set (row Q11) plus causes that only a distributed system has.
+//! An actor builds a fault once, when it replies. Lower-level errors are defined next to the code
+//! that fails. The codes are Ganeti's `ECODE_*` set plus failures specific to distributed systems.
 
 use gantry_wire::{AskError, NotDelivered};
 use serde::{Deserialize, Serialize};
 
 use crate::hooks::HookFailure;
 
-/// What kind of failure; scripts and the CLI match on it.
+/// The kind of a failure. Scripts and the CLI match on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -17,13 +17,13 @@ pub enum FaultCode {
     ResolverError,
     /// Not enough disk, memory or other resources.
     InsufficientResources,
-    /// The same, but it may pass.
+    /// Not enough resources now, but the shortage may be temporary.
     TempInsufficientResources,
-    /// The input is wrong whatever the state.
+    /// The input is invalid regardless of the state.
     WrongInput,
-    /// The input does not fit the present state.
+    /// The input does not fit the current state.
     WrongState,
-    /// It has changed since the client read it. For Ganeti this is a wrong state, too.
+    /// The object has changed since the client read it. Reported as Ganeti's `wrong_state`.
     ChangedMeanwhile,
     /// No such entity.
     UnknownEntity,
@@ -31,17 +31,17 @@ pub enum FaultCode {
     AlreadyExists,
     /// A resource that must be unique is taken.
     ResourceNotUnique,
-    /// The instance policy does not allow it. For Ganeti this is wrong input, too.
+    /// The instance policy forbids the request. Reported as Ganeti's `wrong_input`.
     PolicyViolation,
-    /// Scripts of operators do not allow it (Q3).
+    /// A pre hook rejected the opcode.
     HooksAbort,
-    /// A text is no tag, or there are too many (C213).
+    /// A tag is malformed, or there are too many tags.
     InvalidTag,
     /// A bug in Gantry.
     InternalError,
-    /// The machine does not have what it needs.
+    /// The machine lacks something that the operation needs.
     EnvironmentError,
-    /// The queue holds as many jobs as it may.
+    /// The queue has reached its maximum number of jobs.
     QueueFull,
     /// The queue takes no new jobs.
     QueueDrained,
@@ -49,24 +49,24 @@ pub enum FaultCode {
     Canceled,
     /// The sender may not do this.
     Forbidden,
-    /// This node is not the master and knows no master to pass the message to.
+    /// This node is not the master and knows no master to forward the message to.
     NotMaster,
-    /// Certainly not done: it never arrived.
+    /// Certainly not executed: the request never arrived.
     NotDelivered,
-    /// Certainly not done: it arrived and was not begun.
+    /// Certainly not executed: the request arrived but was not started.
     NotStarted,
-    /// Begun; nobody knows how it ended.
+    /// The request may have been executed, but its outcome is unknown.
     OutcomeUnknown,
     /// The fencing token is older than one that was seen.
     StaleToken,
-    /// The logical unit chose another step than the journal has.
+    /// On replay, the logical unit chose a step that differs from the journaled one.
     LuDiverged,
     /// The deadline passed.
     DeadlineExceeded,
 }
 
 impl FaultCode {
-    /// Ganeti's word for it, where it has one; otherwise ours of the same shape.
+    /// Ganeti's error code if there is one, or else a name in the same style.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -96,7 +96,7 @@ impl FaultCode {
         }
     }
 
-    /// Whether the same request may succeed later without anybody changing it.
+    /// Whether the same request may succeed later without any intervention.
     #[must_use]
     pub fn retryable(self) -> bool {
         match self {
@@ -129,7 +129,8 @@ impl FaultCode {
     }
 }
 
-/// A failure as it is told to others: what was attempted, on what, and why it failed.
+/// A failure as reported to other actors and clients: what was attempted, on what, and why it
+/// failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[error("{message}")]
@@ -139,14 +140,14 @@ pub struct Fault {
     pub message: String,
     /// The causes, outermost first.
     pub chain: Vec<String>,
-    /// Whether to try again makes sense.
+    /// Whether retrying may succeed.
     pub retryable: bool,
-    /// Found while checking: nothing has changed. Ganeti's prerequisite error, as against one of
-    /// execution, after which something may have.
+    /// The failure occurred during the checks, so nothing has changed. This is Ganeti's
+    /// `OpPrereqError`; after an `OpExecError`, something may have changed.
     pub prerequisite: bool,
-    /// The scripts that did not allow it.
+    /// The hook scripts that rejected the opcode.
     pub hooks: Vec<HookFailure>,
-    /// For the few failures that a client must tell from others with the same code.
+    /// Set for the few failures that a client must distinguish from others with the same code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<Box<FaultDetail>>,
 }
@@ -178,13 +179,13 @@ impl Fault {
         }
     }
 
-    /// Scripts do not allow what was to be done; nothing has changed.
+    /// A fault for an opcode that these pre hooks rejected. Nothing has changed.
     #[must_use]
     pub fn denied_by(hooks: Vec<HookFailure>) -> Self {
         Self { hooks, ..Self::new(FaultCode::HooksAbort, "hooks execution failed") }
     }
 
-    /// A fault that keeps the causes of an error.
+    /// A fault whose causes are `error` and its sources.
     pub fn from_error(
         code: FaultCode,
         message: impl Into<String>,
@@ -199,7 +200,7 @@ impl Fault {
         fault
     }
 
-    /// The same fault seen from further away: the old message becomes the first cause.
+    /// Wraps the fault in an outer message. The old message becomes the first cause.
     #[must_use]
     pub fn within(mut self, message: impl Into<String>) -> Self {
         let inner = std::mem::replace(&mut self.message, message.into());
@@ -212,14 +213,14 @@ impl Fault {
         Self { detail: Some(Box::new(detail)), ..self }
     }
 
-    /// Marks it as worth trying again.
+    /// Marks the fault as retryable.
     #[must_use]
     pub fn retry_later(mut self) -> Self {
         self.retryable = true;
         self
     }
 
-    /// Its causes on one line, if it has any.
+    /// The causes on one line, if there are any.
     #[must_use]
     pub fn cause(&self) -> Option<String> {
         (!self.chain.is_empty()).then(|| self.chain.join(": "))
@@ -240,7 +241,7 @@ impl Fault {
         line
     }
 
-    /// What failed when a message to another actor did.
+    /// Converts the failure of a request to another actor.
     #[must_use]
     pub fn from_ask(error: &AskError) -> Self {
         match error {

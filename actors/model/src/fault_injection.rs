@@ -1,32 +1,31 @@
-//! Guards that the simulation takes away, one at a time, to see that it notices.
+//! Fault injection: the simulation disables one safety mechanism at a time and checks that it
+//! detects the resulting failure.
 //!
-//! Each stands where it is easy to say what it prevents. Without the feature `sabotage`, which only
-//! `gantry-tests` turns on, all of them hold and the compiler knows it. With it they hold as well,
-//! but for the thread of a simulation that runs [`without`] one.
+//! Without the feature `sabotage`, which only `gantry-tests` enables, every guard is a
+//! compile-time `true`. With it, guards stay enabled except on a thread that is inside [`without`].
 
-/// What keeps something from going wrong.
+/// A safety mechanism that a simulation can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guard {
-    /// A node refuses what a leader of the past has sent.
+    /// A node rejects requests from an earlier master term.
     Reign,
-    /// What is acknowledged has been flushed.
+    /// Data is flushed before it is acknowledged.
     Fsync,
-    /// A node asks the world what became of a call that it had begun before it died.
+    /// After a crash, a node checks the actual outcome of each call that it had started.
     Intent,
-    /// A leader and an entry need a majority.
+    /// Electing a leader and committing an entry need a majority.
     Quorum,
     /// A master answers only while a majority has confirmed it.
     Lease,
-    /// A lock passes on only once its release is in the log.
+    /// A lock is granted to the next job only once its release is in the log.
     LockRelease,
 }
 
 impl Guard {
-    /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Reign, Self::Fsync, Self::Intent, Self::Quorum, Self::Lease, Self::LockRelease];
 
-    /// As it is typed.
+    /// The name by which a user selects the guard.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -45,14 +44,14 @@ thread_local! {
     static AWAY: std::cell::Cell<Option<Guard>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether a guard is to do its work.
+/// Whether `guard` is enabled on this thread.
 #[cfg(feature = "sabotage")]
 #[must_use]
 pub fn holds(guard: Guard) -> bool {
     AWAY.get() != Some(guard)
 }
 
-/// Whether a guard is to do its work: always.
+/// Whether a guard is enabled. Always true in this build.
 #[cfg(not(feature = "sabotage"))]
 #[must_use]
 #[inline(always)]
@@ -60,7 +59,7 @@ pub const fn holds(_: Guard) -> bool {
     true
 }
 
-/// Runs something on this thread without one guard, or with all.
+/// Calls `run` with `guard` disabled on this thread. `None` leaves all guards enabled.
 #[cfg(feature = "sabotage")]
 pub fn without<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
     let before = AWAY.replace(guard);
@@ -69,12 +68,12 @@ pub fn without<T>(guard: Option<Guard>, run: impl FnOnce() -> T) -> T {
     outcome
 }
 
-/// What logical units are asked, in this order; each can be made to panic.
+/// The stages of a logical unit, in order. A panic can be injected into each.
 pub const UNIT_STAGES: [&str; 4] = ["locks", "facts", "check", "next"];
 
 #[cfg(feature = "sabotage")]
 thread_local! {
-    /// At which stage, and how often it still goes well.
+    /// The stage that panics, and the number of calls that still succeed before it does.
     static PANICS: std::cell::Cell<Option<(&'static str, u32)>> =
         const { std::cell::Cell::new(None) };
 }
@@ -86,7 +85,7 @@ pub fn units_panic(at: Option<(&'static str, u32)>) {
     PANICS.set(at);
 }
 
-/// Panics if it is to.
+/// Panics if a panic has been injected into `stage` and is due.
 ///
 /// # Panics
 /// After [`units_panic`].
@@ -99,7 +98,7 @@ pub fn maybe_panic(stage: &str) {
     }
 }
 
-/// Panics if it is to: never.
+/// Does nothing in this build.
 #[cfg(not(feature = "sabotage"))]
 #[inline(always)]
 pub const fn maybe_panic(_: &str) {}

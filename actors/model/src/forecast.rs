@@ -10,11 +10,11 @@ use crate::units::{MiB, Millis};
 /// `gantry simulate`: a cluster, and what happens to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// What `gantry state export` writes.
+    /// The output of `gantry state export`.
     pub state: Vec<u8>,
     /// The nodes that lose their power, all at once.
     pub failing: BTreeSet<NodeName>,
-    /// The memory that each node has for more instances. A node that is missing has none.
+    /// The memory that each node has for more instances. A node that is not listed has none.
     pub free_memory: BTreeMap<NodeName, MiB>,
     /// Instances whose secondary node lacks data.
     pub degraded: BTreeSet<InstanceName>,
@@ -22,7 +22,7 @@ pub struct Scenario {
     pub user_down: BTreeSet<InstanceName>,
 }
 
-/// What has happened in the simulation. Times count from the failure.
+/// The outcome of the simulation. Times count from the failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Forecast {
     /// The master afterwards; `None` if the cluster has none.
@@ -50,7 +50,7 @@ pub struct Stopped {
     pub obstacle: Option<Obstacle>,
 }
 
-/// What keeps an instance down.
+/// Why an instance stays down, and how to prevent that.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Obstacle {
     pub why: String,

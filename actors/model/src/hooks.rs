@@ -1,34 +1,34 @@
-//! Hooks: scripts of operators that run around opcodes (X95 to X130).
+//! Hooks: operators' scripts that run before and after opcodes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::units::Millis;
 
-/// The hook of every opcode that has changed the configuration (Q7, X99).
+/// The hook that runs after every opcode that has changed the configuration.
 pub const CONFIG_UPDATE: &str = "config-update";
 
-/// How long all scripts of one hook may take on a node. In Ganeti it is about as much, but a script
-/// that hangs goes on there; here it is killed and named.
+/// How long all scripts of one hook may take on a node. Ganeti allows about as long but leaves a
+/// hanging script running; Gantry kills and reports it.
 pub const HOOKS_TIME: Millis = Millis(280_000);
 
-/// The same on a node that is no master candidate, before an opcode that holds the whole cluster
-/// (L1): nobody else can do anything meanwhile. Lower kills scripts that look something up over a
-/// slow network, higher lets one node stop the cluster for longer.
+/// The hook timeout on a node that is not a master candidate, before an opcode that locks the whole
+/// cluster and so blocks all other jobs. A lower value kills scripts that do lookups over a slow
+/// network; a higher one lets a single node block the cluster for longer.
 pub const HOOKS_TIME_ALONE: Millis = Millis(30_000);
 
-/// A hook that belongs to no opcode: something that this machine does as the master (X99, W16).
+/// A hook for an event on the master that belongs to no opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MasterHook {
-    /// It gets the address of the master.
+    /// The node brings the master IP up.
     IpTurnup,
-    /// It gives that up.
+    /// The node takes the master IP down.
     IpTurndown,
-    /// It has become the master. Not in Ganeti.
+    /// The node has become the master. Not in Ganeti.
     Failover,
 }
 
 impl MasterHook {
-    /// In the names of directories.
+    /// The hook's name, as used in directory names.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,7 +38,7 @@ impl MasterHook {
         }
     }
 
-    /// What scripts are told in the place of an opcode.
+    /// The pseudo opcode ID that the scripts receive.
     #[must_use]
     pub fn op_id(self) -> &'static str {
         match self {
@@ -49,19 +49,19 @@ impl MasterHook {
     }
 }
 
-/// Whether scripts run before or after what they are for.
+/// Whether scripts run before or after the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HookPhase {
-    /// Before; one that fails keeps the opcode from being done.
+    /// A failing script aborts the opcode.
     Pre,
-    /// After; whether one fails changes nothing.
+    /// A failing script does not affect the opcode.
     Post,
 }
 
 impl HookPhase {
-    /// Ganeti's word, for scripts and in the names of directories.
+    /// Ganeti's name for the phase, as passed to scripts and used in directory names.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -70,7 +70,7 @@ impl HookPhase {
         }
     }
 
-    /// The directory with the scripts of a hook, below that of all hooks.
+    /// The directory with the scripts of `hook`, relative to the hooks directory.
     #[must_use]
     pub fn directory(self, hook: &str) -> String {
         format!("{hook}-{}.d", self.as_str())
@@ -80,9 +80,7 @@ impl HookPhase {
 /// The scripts that a node has for a hook, by phase and in the order in which they run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HookScripts {
-    /// Those that run before.
     pub pre: Vec<String>,
-    /// Those that run after.
     pub post: Vec<String>,
 }
 
@@ -94,11 +92,11 @@ pub struct HookFailure {
     pub node: String,
     /// The script, with its directory.
     pub script: String,
-    /// What it said; may be empty.
+    /// The script's output; may be empty.
     pub output: String,
 }
 
-/// In Ganeti's words (C213).
+/// Uses Ganeti's wording.
 impl std::fmt::Display for HookFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "node: {}, script: {}", self.node, self.script)?;

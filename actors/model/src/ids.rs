@@ -1,13 +1,13 @@
-//! Typed ids. One registry: an id kind that is not here does not exist.
+//! Typed IDs. Every kind of ID is declared here.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Text that is not the id it should be.
+/// A text could not be parsed as the expected kind of ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a {expected}")]
 pub struct IdError {
-    /// What was given, cut to 80 characters.
+    /// The input, truncated to 80 characters.
     pub text: String,
     /// The kind of id.
     pub expected: &'static str,
@@ -43,7 +43,7 @@ macro_rules! uuid_ids {
 }
 
 uuid_ids! {
-    /// A cluster; also in every certificate of it.
+    /// A cluster. Every certificate of the cluster contains this ID.
     ClusterUuid
     /// A node; the same value is the transport's [`gantry_wire::NodeId`].
     NodeUuid
@@ -63,7 +63,7 @@ uuid_ids! {
     ImageUuid
     /// A network interface.
     NicUuid
-    /// Holder of certificates: a node, by the same value, or an operator.
+    /// The holder of a certificate: an operator, or a node with the same value as its `NodeUuid`.
     HolderUuid
 }
 
@@ -110,7 +110,7 @@ macro_rules! number_ids {
         }
 
         impl $name {
-            /// The one after this.
+            /// The next higher value.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -120,14 +120,13 @@ macro_rules! number_ids {
 }
 
 number_ids! {
-    /// A job: positive, monotonic, never used twice (row Q24).
+    /// A job. IDs are positive, increasing and never reused.
     JobId
-    /// Log index of a leader's takeover entry. Fences a leader against its successors.
+    /// A master term: the log index of a leader's takeover entry. Fences off earlier leaders.
     ReignId
-    /// How often a job has been placed on an actor. Fences an actor of a job against its
-    /// successors.
+    /// How often a job has been placed on an actor. Fences off the job's earlier actors.
     JobAttempt
-    /// How often an instance has been started. Fences a guest against its successors.
+    /// How often an instance has been started. Fences off the instance's earlier guests.
     RunEpoch
     /// Number of changes of one object (Ganeti's `serial_no`).
     Serial
@@ -137,10 +136,10 @@ number_ids! {
     KeyGeneration
 }
 
-/// Characters of an id as it is written.
+/// The length of a hyphenated UUID.
 const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
 
-/// Replaces the ids in a text with names, where `name` knows one.
+/// Replaces each UUID in `line` with the name that `lookup` returns for it, if any.
 pub fn with_names(line: &str, name: impl Fn(Uuid) -> Option<String>) -> String {
     let mut named = String::with_capacity(line.len());
     let mut rest = line;

@@ -1,8 +1,8 @@
-//! Which levels of the replicated state a program knows.
+//! State levels: the versions of the replicated state that a program supports.
 //!
-//! The committed *state level* says which rules and variants may appear in the log; every program
-//! knows a range of levels. Values only: what a level means is in `gantry-engine`, who raises it in
-//! `gantry-master`, who stops at one that it does not know in `gantry-store`.
+//! The committed *state level* determines which rules and variants may appear in the log. Every
+//! program supports a range of levels. `gantry-engine` defines what each level means,
+//! `gantry-master` raises the level, and `gantry-store` stops at a level that it does not support.
 
 use std::fmt;
 
@@ -14,13 +14,12 @@ use crate::names::NodeName;
 /// The first level.
 pub const LEVEL_FIRST: u32 = 1;
 
-/// The range of levels that a program knows, both ends included.
+/// The inclusive range of levels that a program supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Levels {
-    /// The oldest: a state below it cannot be applied any more.
+    /// A state below this level can no longer be applied.
     pub lowest: u32,
-    /// The newest.
     pub newest: u32,
 }
 
@@ -42,25 +41,24 @@ impl fmt::Display for Levels {
     }
 }
 
-/// Where the level of a cluster is, and what keeps it there.
+/// The cluster's state level, and the nodes that prevent raising it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelStanding {
     /// The committed level.
     pub level: u32,
-    /// The newest that any holder of the log has said that it knows; 0 before anybody was asked.
+    /// The highest level that any Raft member has reported support for; 0 before any was asked.
     pub newest: u32,
-    /// The holders that keep it from rising further; empty when it is at the newest.
+    /// The members that prevent raising the level; empty if it equals `newest`.
     pub held_by: Vec<LevelHolder>,
 }
 
-/// A holder of the log that keeps the level from rising.
+/// A Raft member that prevents raising the level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelHolder {
     pub node: NodeUuid,
-    /// Its name, where the configuration has it.
+    /// `None` if the node is not in the configuration.
     pub name: Option<NodeName>,
-    /// What its program knows; nothing if it did not say: it is off, cannot be reached, or has
-    /// stopped.
+    /// The levels that its program supports; `None` if the node is off, unreachable or stopped.
     pub knows: Option<Levels>,
 }
 

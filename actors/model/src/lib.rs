@@ -1,15 +1,14 @@
-//! The vocabulary of a cluster: ids, units, objects, opcodes, node calls, messages, errors.
+//! The data model of a cluster: IDs, units, objects, opcodes, node calls, messages and errors.
 //!
-//! Values only: everything here can be copied, compared, encoded and printed. Deliberately absent:
-//! async, I/O, clocks, actors, and every decision (those are in `engine` and in the logical units).
+//! This crate contains only values that can be copied, compared, encoded and printed. It has no
+//! async code, I/O, clocks or actors. Decisions are made in `gantry-engine` and the logical units.
 //!
 //! The modules form layers, and each imports only from those before it: basic values such as
 //! [`ids`], [`names`], [`units`] and [`errors`]; [`params`]; [`config`]; [`opcodes`]; [`deltas`];
 //! [`rpc`]; [`jobs`]; [`messages`]; [`compat`].
 
-/// Whether this was built with what only tests may have: the version after this one, and guards
-/// that can be taken away. The program `gantry` refuses to be built as a release with it; a release
-/// of the simulation may have it.
+/// Whether this build has test-only features: the next state version, or fault injection. A release
+/// build of `gantry` fails if this is true; a release build of the simulation may have them.
 pub const FOR_TESTS: bool = cfg!(any(feature = "next-version", feature = "sabotage"));
 
 pub mod compat;

@@ -1,8 +1,8 @@
-//! Names of nodes, instances and clusters.
+//! Validated names of clusters, nodes, instances and other objects.
 //!
-//! Ganeti takes fully qualified host names and never distinguishes case; so do we, but a single
-//! label is allowed. Checked where a name enters, so that everything inside can trust it: names are
-//! parts of file names, command lines and certificates.
+//! As in Ganeti, names are case-insensitive host names, but a single label is allowed too. Names
+//! become part of file names, command lines and certificates, so they are validated when they are
+//! parsed, and all other code can trust them.
 
 use std::str::FromStr;
 
@@ -15,31 +15,31 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Longest label of a name (RFC 1035).
 pub const LABEL_BYTES_MAX: usize = 63;
 
-/// Longest name of a disk or an interface, in bytes. Less than a name of DNS has would refuse one
-/// that is made of it; more stands in every list and in the log for nothing.
+/// Maximum length of a disk or NIC name, in bytes. It is long enough for a name derived from a DNS
+/// name; longer names would only bloat listings and the log.
 const DEVICE_NAME_BYTES_MAX: usize = 255;
 
-/// What a name of a disk or an interface is.
+/// Describes a valid disk or NIC name, for error messages.
 pub const DEVICE_NAME: &str = "a name of at most 255 bytes other than a number, or none";
 
-/// Whether a disk or an interface may be called so.
+/// Whether `text` is a valid name for a disk or NIC.
 #[must_use]
 pub fn is_device_name(text: &str) -> bool {
     let is_short = text.len() <= DEVICE_NAME_BYTES_MAX;
-    // A number means the place of a device.
+    // A number would be taken for a device index.
     is_short
         && !text.is_empty()
         && text.parse::<i64>().is_err()
         && !text.chars().any(char::is_control)
 }
 
-/// Why a text is not a name.
+/// Why a text is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} {name:?}: {reason}")]
 pub struct NameError {
     /// Which kind of name.
     pub what: &'static str,
-    /// The text, cut to 80 characters.
+    /// The text, truncated to 80 characters.
     pub name: String,
     /// The rule that it breaks.
     pub reason: &'static str,
@@ -81,15 +81,14 @@ macro_rules! names {
         pub struct $name(String);
 
         impl $name {
-            /// Checks and makes a name; upper case becomes lower case.
+            /// Validates `text` and converts it to lower case.
             ///
             /// # Errors
-            /// When the text is not a host name.
+            /// [`NameError`] if the text is not a valid host name.
             pub fn new(text: &str) -> Result<Self, NameError> {
                 check($what, text).map(Self)
             }
 
-            /// The name as text.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -141,29 +140,29 @@ names! {
     RepositoryName = "repository name"
 }
 
-/// What a secret is called: `authority/<fingerprint>` for the key of an authority,
-/// `submission/<request id>/<job>/<opcode>` for the secret parameters of an opcode, by places in
-/// the submission. It is bound into the sealed form, so that one secret cannot be passed off as
-/// another.
+/// The name of a secret: `authority/<fingerprint>` for the key of a CA, or
+/// `submission/<request id>/<job index>/<opcode index>` for the secret parameters of an opcode.
+/// The name is authenticated with the ciphertext, so one secret cannot be passed off as another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct SecretName(pub String);
 
 impl SecretName {
-    /// Of the key of an authority, by the fingerprint of its certificate.
+    /// The name of a CA's private key, from the fingerprint of its certificate.
     #[must_use]
     pub fn authority(fingerprint: &str) -> Self {
         Self(format!("authority/{fingerprint}"))
     }
 
-    /// Of the key for values that are sealed where they stand, such as private parameters.
+    /// The name of the key that seals values in place, such as private parameters.
     #[must_use]
     pub fn data_key() -> Self {
         Self("data-key".to_owned())
     }
 
-    /// Of the secret parameters of an opcode. The submission gets its jobs' numbers too late.
+    /// The name of an opcode's secret parameters. It uses indexes within the submission, because
+    /// job IDs are assigned later.
     #[must_use]
     pub fn parameters(submission: RequestId, job: usize, op: usize) -> Self {
         Self(format!("submission/{submission}/{job}/{op}"))

@@ -1,38 +1,34 @@
-//! The out-of-band helper (rows X201, O112): a program of the site that reaches the management of
-//! machines from outside, so also of one that is off or hangs.
+//! The protocol of the out-of-band (OOB) helper, a site-specific program that controls machines
+//! through their management interface, even if they are off or hung.
 //!
-//! Owns what it can be asked and how its answer is read. Called as `program power-off node2`; it
-//! ends with 0 when it has done it, and writes JSON where there is something to say. Deliberately
-//! absent: running it, and what follows from its answer.
+//! The helper is called as, for example, `program power-off node2`. It exits with 0 on success, and
+//! prints JSON if the action has a result.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Longest answer of a helper. It stands in the log of the cluster; a machine with some hundred
-/// sensors needs 20 KiB. Lower refuses big machines, higher lets a broken helper fill the log.
+/// Maximum size of a helper's answer, which is stored in the cluster's log. A machine with a few
+/// hundred sensors needs 20 KiB. A higher limit would let a broken helper fill the log.
 pub const OOB_ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// What the helper is asked to do (O112).
+/// A command for the helper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum OobAction {
-    /// Say how the parts of the machine are.
+    /// Reports the health of the machine's components.
     Health,
-    /// Switch it off and on again.
     PowerCycle,
-    /// Switch it off.
     PowerOff,
-    /// Switch it on.
     PowerOn,
-    /// Say whether it is on.
+    /// Reports whether the machine is on.
     PowerStatus,
 }
 
 impl OobAction {
-    /// The argument of the helper.
+    /// The command-line argument for the helper.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -44,13 +40,13 @@ impl OobAction {
         }
     }
 
-    /// Whether whatever runs on the machine ends by it.
+    /// Whether the action kills everything that runs on the machine.
     #[must_use]
     pub fn ends_guests(self) -> bool {
         matches!(self, Self::PowerCycle | Self::PowerOff)
     }
 
-    /// Whether the machine has power afterwards, where that is what is asked for.
+    /// The power state that the action sets; `None` if it leaves the state as it was.
     #[must_use]
     pub fn leaves_powered(self) -> Option<bool> {
         match self {
@@ -67,25 +63,21 @@ impl fmt::Display for OobAction {
     }
 }
 
-/// How a part of a machine is.
+/// The health of a component of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HealthStatus {
-    /// Good.
     Ok,
-    /// Somebody should look.
     Warning,
-    /// Somebody must look.
     Critical,
-    /// Nobody can say.
     Unknown,
 }
 
 impl HealthStatus {
     const ALL: [Self; 4] = [Self::Ok, Self::Warning, Self::Critical, Self::Unknown];
 
-    /// Ganeti's word.
+    /// The status as the helper prints it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -97,42 +89,40 @@ impl HealthStatus {
     }
 }
 
-/// What a helper has to say, where it is asked for something.
+/// The result of a helper's query action.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum OobAnswer {
     /// Whether the machine has power.
     Powered(bool),
-    /// Its parts by name, in the helper's order.
+    /// The components by name, in the helper's order.
     Health(Vec<(String, HealthStatus)>),
 }
 
-/// Why an answer of a helper means nothing.
+/// Why a helper's answer is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum OobAnswerError {
-    /// More than anybody needs to know.
     #[error("the answer has {0} bytes; the limit is {OOB_ANSWER_BYTES_MAX}")]
     TooLong(usize),
-    /// Not the language that was agreed on.
     #[error("it is not valid JSON")]
     NoJson(#[source] serde_json::Error),
-    /// Something else than was asked for.
+    /// The JSON value does not fit the action.
     #[error("{action} must return {expected}, not {found}")]
     Unexpected { action: OobAction, expected: &'static str, found: String },
-    /// No such status.
     #[error("health item '{item}' has invalid status {status}")]
     Status { item: String, status: String },
 }
 
-/// How much of an answer an error repeats.
+/// How many characters of an answer an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
 
 impl OobAnswer {
-    /// Reads what a helper wrote that has succeeded.
+    /// Parses the output of a helper that has succeeded. Power actions return `None`.
     ///
     /// # Errors
-    /// When it is not what belongs to the action. Somebody may have changed the power all the same.
+    /// An [`OobAnswerError`] if the output does not fit the action. The helper may have changed the
+    /// power state nevertheless.
     pub fn read(action: OobAction, written: &str) -> Result<Option<Self>, OobAnswerError> {
         let written = written.trim();
         if written.len() > OOB_ANSWER_BYTES_MAX {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One entry of a reason trail: source, text, nanoseconds since 1970 (O96).
+/// One entry of a reason trail, as in Ganeti.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Reason {

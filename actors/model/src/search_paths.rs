@@ -1,17 +1,17 @@
-//! Where programs and definitions of operators are looked for, in this order.
+//! Search paths for the scripts and definitions that operators install.
 //!
-//! They are Ganeti's own directories, so that what is installed for it is found. Whoever looks for
-//! something does it in these directories; `cluster info` shows them.
+//! The directories are searched in order. They include Ganeti's directories, so that Gantry finds
+//! what was installed for Ganeti. `cluster info` shows them.
 
-/// OS definitions, a directory each (X70).
+/// OS definitions, one directory each (ganeti-os-interface(7)).
 pub const OS_SEARCH_PATH: [&str; 4] =
     ["/srv/ganeti/os", "/usr/local/lib/ganeti/os", "/usr/lib/ganeti/os", "/usr/share/ganeti/os"];
 
-/// Scripts of the operator that set the address of the master up (C265): the first that is there.
+/// The operator's script that sets up the master IP. The first one that exists is used.
 pub const MASTER_IP_SCRIPTS: [&str; 2] =
     ["/etc/gantry/scripts/master-ip-setup", "/etc/ganeti/scripts/master-ip-setup"];
 
-/// Providers of external storage, a directory each (X85).
+/// External storage providers, one directory each (ganeti-extstorage-interface(7)).
 pub const EXTSTORAGE_SEARCH_PATH: [&str; 4] = [
     "/srv/ganeti/extstorage",
     "/usr/local/lib/ganeti/extstorage",
@@ -19,36 +19,36 @@ pub const EXTSTORAGE_SEARCH_PATH: [&str; 4] = [
     "/usr/share/ganeti/extstorage",
 ];
 
-/// Scripts that run around opcodes, a directory for each hook and phase (X95). All of them are run
-/// that are in any of these.
+/// Hook scripts, with one directory for each hook and phase. The scripts in all of these paths run.
 pub const HOOKS_SEARCH_PATH: [&str; 2] = ["/etc/ganeti/hooks", "/etc/gantry/hooks"];
 
-/// Programs that choose nodes, called iallocators (X150): the first of that name is run.
+/// Instance allocators (iallocators). The first program with the requested name is run.
 pub const IALLOCATOR_SEARCH_PATH: [&str; 3] =
     ["/etc/gantry/iallocators", "/usr/local/lib/ganeti/iallocators", "/usr/lib/ganeti/iallocators"];
 
-/// Programs that `gnt-node restricted-command` may run (X202): the first of that name is run.
+/// Programs for `gnt-node restricted-command`. The first one with the requested name is run.
 pub const RESTRICTED_SEARCH_PATH: [&str; 2] =
     ["/etc/gantry/restricted-commands", "/etc/ganeti/restricted-commands"];
 
-/// Longest name of a program: no file has a longer one.
+/// Maximum length of a program name, which is the limit for file names.
 const PROGRAM_BYTES_MAX: usize = 255;
 
-/// Whether a program in any of these directories can have this name. Others are passed over, as in
-/// Ganeti: copies of editors and packages have a dot or a tilde.
+/// Whether `name` is a valid name for a program in these directories. As in Ganeti, other files are
+/// ignored, because the backup copies of editors and package managers contain a dot or a tilde.
 #[must_use]
 pub fn is_program_name(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     (1..=PROGRAM_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain)
 }
 
-/// Where a daemon keeps its state if nothing else is said. One that keeps it elsewhere is a trial,
-/// or one of several on its machine: what is installed there for the machine's own node is not for
-/// it, and it looks for scripts below its own directory.
+/// The daemon's default state directory. A daemon with a different one is a test setup, or one of
+/// several on its machine. It ignores the system-wide scripts, which are meant for the machine's
+/// main daemon, and looks for scripts below its state directory instead.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/gantry";
 
-/// Where the machine's own daemon keeps exports (S73).
+/// Where a daemon with the default state directory stores exports.
 pub const EXPORT_DIR: &str = "/srv/ganeti/export";
 
-/// Where it keeps its copies of the cluster's images: near the disks, so that they can be cloned.
+/// Where a daemon with the default state directory stores its copies of the cluster's images. They
+/// are close to the disks, so that they can be cloned.
 pub const IMAGE_DIR: &str = "/srv/ganeti/image-store";

@@ -1,11 +1,11 @@
-//! Where nodes keep disks, as `gnt-node list-storage` and `volumes` show it.
+//! Storage units and volumes of nodes, as `gnt-node list-storage` and `gnt-node volumes` show them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::disks::DiskTemplate;
 use crate::units::MiB;
 
-/// A kind of storage unit (row O113; the others come with their storage).
+/// A kind of storage unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -15,17 +15,16 @@ pub enum StorageKind {
     /// Directories that all nodes share.
     #[serde(rename = "sharedfile")]
     SharedFile,
-    /// Disks and partitions that LVM uses.
+    /// LVM physical volumes.
     LvmPv,
     /// Volume groups.
     LvmVg,
 }
 
 impl StorageKind {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::File, Self::SharedFile, Self::LvmPv, Self::LvmVg];
 
-    /// Ganeti's word.
+    /// Ganeti's name for the storage type.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -36,13 +35,13 @@ impl StorageKind {
         }
     }
 
-    /// From Ganeti's word.
+    /// Parses Ganeti's name for a storage type.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)
     }
 
-    /// Where the disks of a template are, if nodes can list that.
+    /// The kind of unit that holds the disks of `template`, if nodes can list such units.
     #[must_use]
     pub fn of_template(template: DiskTemplate) -> Option<Self> {
         match template {
@@ -52,7 +51,7 @@ impl StorageKind {
         }
     }
 
-    /// The template whose disks are there.
+    /// The disk template that uses this kind of unit.
     #[must_use]
     pub fn template(self) -> DiskTemplate {
         match self {
@@ -69,20 +68,20 @@ impl std::fmt::Display for StorageKind {
     }
 }
 
-/// The devices of a volume group, as exclusive storage counts them (row D103).
+/// The number of physical volumes in a volume group, as exclusive storage counts them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Spindles {
     pub total: u32,
-    /// Those that are empty and can take data.
+    /// The physical volumes that are empty and allocatable.
     pub free: u32,
 }
 
-/// A directory with the scripts of an external storage provider (rows X60, X85).
+/// An external storage provider, which is a directory of scripts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProviderReport {
     pub name: String,
     pub path: String,
-    /// Why it cannot be used.
+    /// Why the provider is unusable, if it is.
     pub problem: Option<String>,
     /// The names of its parameters, with their descriptions.
     pub parameters: Vec<(String, String)>,
@@ -90,20 +89,20 @@ pub struct ProviderReport {
     pub has_snapshots: bool,
 }
 
-/// A storage unit of a node (rows D110, D111).
+/// A storage unit of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StorageUnit {
-    /// A directory, a device, a volume group.
+    /// A directory, a device or a volume group.
     pub name: String,
     pub size: MiB,
     pub used: MiB,
-    /// What new disks can have.
+    /// The space that is available for new disks.
     pub free: MiB,
-    /// Whether new disks may be there.
+    /// Whether new disks may be created on this unit.
     pub allocatable: bool,
 }
 
-/// A part of a logical volume: one for each device that it is on.
+/// The part of a logical volume that is on one physical volume.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VolumeReport {
     /// The device; empty if it is missing.
@@ -112,34 +111,33 @@ pub struct VolumeReport {
     pub name: String,
     /// The size of the whole volume.
     pub size: MiB,
-    /// Whether a device is missing that has data of it.
+    /// Whether any of the volume's data is on a missing device.
     pub partial: bool,
 }
 
 /// Fields of a segment of a logical volume, by their names in `lvs`.
 pub type VolumeDetails = std::collections::BTreeMap<String, String>;
 
-/// What is on a disk.
+/// The current use of a physical disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskUse {
-    /// Nothing that anybody would recognise.
+    /// The disk has no recognizable content.
     Empty,
-    /// Data that nothing on the machine uses now, such as `partitions` or `ext4`.
+    /// The disk has data that is not in use, such as `partitions` or `ext4`.
     Data(String),
-    /// It is in use, such as `mounted at /`.
+    /// The disk is in use, for example `mounted at /`.
     Used(String),
 }
 
-/// A disk of the machine.
+/// A physical disk of the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineDisk {
-    /// Its device, `/dev/sdb`.
+    /// The device path, such as `/dev/sdb`.
     pub path: String,
     pub size: MiB,
-    /// What its maker calls it; may be empty.
+    /// The manufacturer's model name; may be empty.
     pub model: String,
-    /// Whether it can be taken out, as a USB stick can.
+    /// Whether the disk is removable, like a USB stick.
     pub removable: bool,
-    /// What is on it.
     pub used: DiskUse,
 }

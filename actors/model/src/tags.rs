@@ -1,32 +1,32 @@
-//! Tags: short texts on objects, of which the cluster keeps a sorted list each (rows S40, S197,
-//! S198). What may be a tag is checked here, for opcodes and for commands.
+//! Tags: short labels on the cluster, nodes, groups, instances and networks.
+//!
+//! Each object has a sorted list of tags. Opcodes and commands both validate them here.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupUuid, InstanceUuid, NetworkUuid, NodeUuid};
 use crate::names::{GroupName, InstanceName, NetworkName, NodeName};
 
-/// Longest tag (S198). Lower refuses what clusters that come from Ganeti have; higher makes lists
-/// that nobody can read.
+/// Maximum length of a tag. A lower limit would reject tags that Ganeti clusters have; a higher one
+/// would make lists unreadable.
 pub const TAG_BYTES_MAX: usize = 128;
 
-/// Most tags of one object (S198). Lower refuses what Ganeti takes; higher makes an object, which
-/// is copied with every change of it, larger than half a MiB.
+/// Maximum number of tags per object. A lower limit would reject what Ganeti accepts; a higher one
+/// would let an object, which is copied on every change, exceed half a MiB.
 pub const TAGS_MAX: usize = 4096;
 
-/// What a tag may have beside letters and digits.
+/// The characters that a tag may contain besides letters and digits.
 const PUNCTUATION: &[u8] = b".+*/:@-_";
 
-/// Why a text is no tag.
+/// Why a tag or a list of tags is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TagError {
-    /// There is nothing.
     #[error("tags cannot be empty")]
     Empty,
     /// Longer than [`TAG_BYTES_MAX`].
     #[error("tag '{start}...' is too long: it has {length} characters, at most {TAG_BYTES_MAX}")]
     TooLong { start: String, length: usize },
-    /// It has something else than letters, digits and some signs.
+    /// The tag contains a character that is not allowed.
     #[error("tag {0:?} contains invalid characters, allowed are letters, digits and .+*/:@-_")]
     Characters(String),
     /// An object would have more than [`TAGS_MAX`].
@@ -34,10 +34,10 @@ pub enum TagError {
     TooMany(usize),
 }
 
-/// Checks one tag.
+/// Validates a tag.
 ///
 /// # Errors
-/// When the text is none.
+/// [`TagError::Empty`], [`TagError::TooLong`] or [`TagError::Characters`].
 pub fn check_tag(tag: &str) -> Result<(), TagError> {
     if tag.is_empty() {
         return Err(TagError::Empty);
@@ -52,10 +52,10 @@ pub fn check_tag(tag: &str) -> Result<(), TagError> {
     Ok(())
 }
 
-/// Checks the tags of one object.
+/// Validates the tags of one object.
 ///
 /// # Errors
-/// When one is none, or there are too many.
+/// Those of [`check_tag`], or [`TagError::TooMany`].
 pub fn check_tags(tags: &[String]) -> Result<(), TagError> {
     tags.iter().try_for_each(|tag| check_tag(tag))?;
     if tags.len() > TAGS_MAX {
@@ -64,20 +64,15 @@ pub fn check_tags(tags: &[String]) -> Result<(), TagError> {
     Ok(())
 }
 
-/// Whose tags are meant, as an opcode says it: `kind` and `name` (O111).
+/// The object that a tag opcode refers to, by `kind` and `name` as in Ganeti.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "kind", content = "name", rename_all = "lowercase")]
 pub enum TagObject {
-    /// The cluster's.
     Cluster,
-    /// Those of a node.
     Node(NodeName),
-    /// Those of a node group.
     Nodegroup(GroupName),
-    /// Those of an instance.
     Instance(InstanceName),
-    /// Those of a network.
     Network(NetworkName),
 }
 
@@ -93,24 +88,19 @@ impl std::fmt::Display for TagObject {
     }
 }
 
-/// Whose tags change, as the log says it.
+/// The object whose tags change, identified by UUID for the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Tagged {
-    /// The cluster's.
     Cluster,
-    /// Those of a node.
     Node(NodeUuid),
-    /// Those of a node group.
     Nodegroup(GroupUuid),
-    /// Those of an instance.
     Instance(InstanceUuid),
-    /// Those of a network.
     Network(NetworkUuid),
 }
 
-/// Tags in the order in which objects have them, each once.
+/// Returns the tags sorted and without duplicates, as objects store them.
 #[must_use]
 pub fn sorted_tags(tags: &[String]) -> Vec<String> {
     let mut sorted = tags.to_vec();
@@ -119,11 +109,11 @@ pub fn sorted_tags(tags: &[String]) -> Vec<String> {
     sorted
 }
 
-/// Tags with some more and some fewer, sorted. What is there already, or gone already, changes
-/// nothing.
+/// Returns the sorted `tags` with `add` added and `remove` removed. Adding an existing tag or
+/// removing a missing one has no effect.
 ///
 /// # Errors
-/// When there would be too many.
+/// [`TagError::TooMany`] if the result has more than [`TAGS_MAX`] tags.
 pub fn changed_tags(
     tags: &[String],
     add: &[String],

@@ -1,8 +1,8 @@
-//! Values that are stored and sent as the text that people type.
+//! Serde support for types that are stored and sent in their human-readable text form.
 
 use serde::{Deserialize, Deserializer};
 
-/// Reads a value from its text.
+/// Deserializes a string and parses it with `FromStr`.
 pub(crate) fn read<'de, T, D>(from: D) -> Result<T, D::Error>
 where
     T: std::str::FromStr<Err: std::fmt::Display>,

@@ -1,5 +1,6 @@
-//! Transitions of guests: that one started, stopped or died. Not samples: nothing is said while
-//! nothing changes.
+//! State transitions of guests, such as starting, stopping and dying.
+//!
+//! Only changes are recorded, not periodic samples.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,19 +8,19 @@ use crate::ids::{InstanceUuid, NodeUuid, Revision, RunEpoch};
 use crate::rpc::report::GuestState;
 use crate::units::Timestamp;
 
-/// What a node was last seen to say of the guest of an instance that is at home there.
+/// The latest report from an instance's primary node about the instance's guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestSeen {
     pub instance: InstanceUuid,
     pub node: NodeUuid,
-    /// What it does, and of which start it is; none if there is no guest.
+    /// The guest's state and epoch; `None` if there is no guest.
     pub guest: Option<(GuestState, RunEpoch)>,
-    /// How a guest ended, if the node has told that, and not only that there is none.
+    /// How the guest ended, if the node reported the exit and not just the guest's absence.
     pub end: Option<GuestEnd>,
-    /// When its node was booted.
+    /// When the node was booted.
     pub node_booted: Timestamp,
-    /// When the leader heard of it.
+    /// When the leader received the report.
     pub at: Timestamp,
 }
 
@@ -27,82 +28,81 @@ pub struct GuestSeen {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestEnd {
-    /// The signal that ended it, if that is known.
+    /// The signal that killed the guest, if known.
     pub signal: Option<i32>,
-    /// Whether its instance was to be down when the leader heard of it. By the time that this is
-    /// written, it may be wanted again.
+    /// Whether the instance was marked down when the leader received the report. It may have been
+    /// marked up again by the time this is recorded.
     pub is_ordered: bool,
 }
 
-/// Why the guest of an instance is what it is.
+/// The cause of a guest's transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum TransitionCause {
-    /// A new start of it runs.
+    /// The guest is running after a new start.
     Started,
-    /// It runs on another node, and was not seen to stop on the old one.
+    /// The guest runs on another node, and was not seen to stop on the old one.
     Moved,
-    /// It belongs to another node and does not run there. It was not seen to stop on the old one.
+    /// The instance now belongs to another node, but is not running there. The guest was not seen
+    /// to stop on the old node.
     Reassigned,
-    /// It runs, and was not known to have been started or was thought to be gone.
+    /// The guest is running, although no start was known or it was thought to be gone.
     Adopted,
-    /// It was paused.
     Paused,
-    /// It goes on after a pause.
     Resumed,
-    /// It is gone, and is not wanted to run.
+    /// The guest is gone, and the instance is marked down.
     Stopped,
-    /// It is gone, and is wanted to run.
+    /// The guest is gone, although it should be running.
     Died,
-    /// It is gone because its node was shut down or lost power.
+    /// The guest is gone because its node was shut down or lost power.
     NodeDown,
-    /// It was shut down from inside (row S63).
+    /// The guest was shut down from inside.
     UserDown,
 }
 
-/// The last transition of the guest of an instance.
+/// A change in the state of an instance's guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Transition {
     pub node: NodeUuid,
-    /// What the guest does since then; none if there is none.
+    /// The state after the transition; `None` if the guest is gone.
     pub state: Option<GuestState>,
-    /// The start that it is or was.
+    /// The epoch of the guest, even if it is gone.
     pub epoch: RunEpoch,
     pub cause: TransitionCause,
-    /// The signal that ended it, if it died or was killed and that is known.
+    /// The signal that killed the guest, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// When the leader heard of it.
+    /// When the leader learned of the transition.
     pub since: Timestamp,
-    /// The entry that has it.
+    /// The revision of the log entry that recorded the transition.
     pub revision: Revision,
 }
 
-/// Earlier transitions that are kept of each instance. Fewer hide how a bad night began, more make
-/// the state of large clusters larger.
+/// The number of earlier transitions that are kept per instance. Fewer would hide how an incident
+/// began; more would enlarge the state of large clusters.
 pub const EARLIER_MAX: usize = 9;
 
-/// What became of the guest of an instance.
+/// The recent transitions of an instance's guest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestPast {
-    /// The last transition, after which nothing has changed.
+    /// The latest transition, which describes the current state.
     pub last: Transition,
-    /// Those before it, newest first, at most [`EARLIER_MAX`].
+    /// The previous transitions, newest first, at most [`EARLIER_MAX`].
     pub earlier: Vec<Transition>,
 }
 
 impl GuestPast {
-    /// With one more.
+    /// Returns the history `previous` with `last` added. The oldest transition may be dropped.
     #[must_use]
     pub fn after(former: Option<&Self>, last: Transition) -> Self {
         let earlier = former.into_iter().flat_map(|past| past.all());
         Self { last, earlier: earlier.take(EARLIER_MAX).copied().collect() }
     }
 
-    /// All that is kept, newest first.
+    /// All stored transitions, newest first.
     pub fn all(&self) -> impl Iterator<Item = &Transition> {
         std::iter::once(&self.last).chain(&self.earlier)
     }

@@ -1,4 +1,4 @@
-//! Amounts and times with their unit in the type.
+//! Newtypes for sizes, durations and timestamps.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ impl std::fmt::Display for MiB {
     }
 }
 
-/// A length of time in milliseconds.
+/// A duration in milliseconds.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -52,14 +52,14 @@ impl From<Millis> for std::time::Duration {
     }
 }
 
-/// A length of time that is written in seconds, whole or not, as in Ganeti's opcodes.
+/// A duration that is serialized as possibly fractional seconds, as in Ganeti's opcodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(with = "f64"))]
 pub struct Seconds(pub Millis);
 
 impl Seconds {
-    /// A year. Longer is no time-out that somebody means, and would overflow milliseconds.
+    /// One year. A longer timeout is a mistake, and an unbounded one could overflow milliseconds.
     const MAX: f64 = 366.0 * 86_400.0;
 }
 
@@ -111,9 +111,9 @@ impl<'de> Deserialize<'de> for Seconds {
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
-/// How far clocks of a cluster may be apart, or be set back, until what one of them has noted
-/// counts as wrong. Lower would end tokens and pauses early when a node with a slow clock takes
-/// over; higher lets a time that was wrong count for that much longer.
+/// The tolerated clock skew. A timestamp that is further in the future counts as wrong. A lower
+/// value would expire tokens and pauses early when a node with a slow clock becomes the master; a
+/// higher one would keep a wrong timestamp in effect for longer.
 pub const CLOCK_SLACK: Millis = Millis(10 * 60 * 1000);
 
 impl Timestamp {
@@ -131,21 +131,21 @@ impl Timestamp {
         self.0 / 1_000_000
     }
 
-    /// The microseconds beside the whole seconds.
+    /// The fractional part of the second, in microseconds.
     #[must_use]
     pub fn micros_of_second(self) -> u64 {
         self.0 % 1_000_000
     }
 
-    /// Whether so much time has passed since then. It has if this time is still to come: it was
-    /// noted while a clock was wrong, and nobody knows how long ago that was.
+    /// Whether `duration` has elapsed since this timestamp. Also true if the timestamp is more than
+    /// [`CLOCK_SLACK`] in the future: a wrong clock recorded it, so its real age is unknown.
     #[must_use]
     pub fn has_passed(self, time: Millis, now: Self) -> bool {
         let is_over = self.0.saturating_add(time.0.saturating_mul(1000)) <= now.0;
         is_over || self.0 > now.0.saturating_add(CLOCK_SLACK.0 * 1000)
     }
 
-    /// Microseconds from `earlier` to this; 0 if that is later.
+    /// The microseconds from `earlier` to `self`, saturating at 0.
     #[must_use]
     pub fn micros_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)

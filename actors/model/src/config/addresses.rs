@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::as_text;
 
-/// Text that is not an address, a subnet or a range.
+/// Text that cannot be parsed as an address, a subnet or a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]
 pub struct AddressError {
@@ -86,19 +86,19 @@ impl fmt::Display for Subnet {
 }
 
 impl Subnet {
-    /// All its addresses, including the first and the last one.
+    /// All addresses of the subnet, including the network and broadcast addresses.
     #[must_use]
     pub fn range(self) -> AddressRange {
         AddressRange { first: Address(self.0.network()), last: Address(self.0.broadcast()) }
     }
 
-    /// The length of its prefix in bits.
+    /// The prefix length in bits.
     #[must_use]
     pub fn prefix_len(self) -> u8 {
         self.0.prefix_len()
     }
 
-    /// Whether its addresses are IPv4 addresses.
+    /// Whether this is an IPv4 subnet.
     #[must_use]
     pub fn is_ipv4(self) -> bool {
         matches!(self.0, IpNet::V4(_))
@@ -146,13 +146,13 @@ impl fmt::Display for AddressRange {
 }
 
 impl AddressRange {
-    /// Its lowest address.
+    /// The lowest address.
     #[must_use]
     pub fn first(self) -> Address {
         self.first
     }
 
-    /// Its highest address.
+    /// The highest address.
     #[must_use]
     pub fn last(self) -> Address {
         self.last
@@ -165,14 +165,14 @@ impl AddressRange {
         self.first <= other.first && other.last <= self.last
     }
 
-    /// The number of its addresses, capped at `u64::MAX`.
+    /// The number of addresses, capped at `u64::MAX`.
     #[must_use]
     pub fn size(self) -> u64 {
         let distance = self.last.number() - self.first.number();
         u64::try_from(distance).unwrap_or(u64::MAX).saturating_add(1)
     }
 
-    /// Its addresses, lowest first.
+    /// The addresses in ascending order.
     pub fn addresses(self) -> impl Iterator<Item = Address> {
         let next = move |at: &Address| at.offset(1).filter(|next| *next <= self.last);
         std::iter::successors(Some(self.first), next)
@@ -186,31 +186,30 @@ impl AddressRange {
 pub struct AddressSet(Vec<AddressRange>);
 
 impl AddressSet {
-    /// Its ranges, lowest first. IPv4 comes before IPv6.
+    /// The ranges in ascending order. IPv4 comes before IPv6.
     #[must_use]
     pub fn ranges(&self) -> &[AddressRange] {
         &self.0
     }
 
-    /// Whether it has this address.
     #[must_use]
     pub fn contains(&self, address: Address) -> bool {
         let at = self.0.partition_point(|range| range.last < address);
         self.0.get(at).is_some_and(|range| range.covers(address))
     }
 
-    /// The number of its addresses, capped at `u64::MAX`.
+    /// The number of addresses, capped at `u64::MAX`.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.0.iter().fold(0, |sum, range| sum.saturating_add(range.size()))
     }
 
-    /// Its addresses, lowest first.
+    /// The addresses in ascending order.
     pub fn addresses(&self) -> impl Iterator<Item = Address> {
         self.0.iter().flat_map(|range| range.addresses())
     }
 
-    /// Adds addresses. Those that it has already stay.
+    /// Adds a range, and merges it with overlapping and adjacent ones.
     pub fn insert(&mut self, range: impl Into<AddressRange>) {
         let mut range = range.into();
         let before = range.first.offset(-1);
@@ -224,7 +223,7 @@ impl AddressSet {
         self.0.insert(start, range);
     }
 
-    /// Removes addresses. Those that it does not have are ignored.
+    /// Removes a range. Addresses that are not in the set are ignored.
     pub fn remove(&mut self, range: AddressRange) {
         let start = self.0.partition_point(|old| old.last < range.first);
         let end = self.0.partition_point(|old| old.first <= range.last);
@@ -276,7 +275,7 @@ mod tests {
         assert_eq!([size("10.0.0.0/24"), size("::/120"), size("::/0")], [256, 256, u64::MAX]);
     }
 
-    /// Near the ends of both families, where ranges must not merge or overflow.
+    /// Generates ranges near the ends of both families, where they must not merge or overflow.
     fn range() -> impl Strategy<Value = AddressRange> {
         (0..4_u8, 0..12_u8, 0..12_u8).prop_map(|(corner, a, b)| {
             let at = |n: u8| {

@@ -1,4 +1,4 @@
-//! Repositories of backups as the configuration has them, and which backups they keep.
+//! Backup repositories and their retention policies.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,28 +11,28 @@ use crate::names::{InstanceName, RepositoryName, SecretName};
 use crate::params::{PrivateParams, SecretParams};
 use crate::units::{MiB, Timestamp};
 
-/// Most repositories of a cluster. Each costs a guest up to two dirty bitmaps for each disk.
+/// Maximum number of repositories. Each costs a guest up to two dirty bitmaps per disk.
 pub const REPOSITORIES_MAX: usize = 16;
 
-/// Most rows of a catalog. Higher would not fit into a job's result.
+/// Maximum number of rows in a catalog. More would not fit into a job's result.
 pub const CATALOG_ROWS_MAX: usize = 10_000;
 
-/// Largest disk of a backup. A node needs about 200 MiB of memory for each TiB of data.
+/// Maximum size of a disk in a backup. A node needs about 200 MiB of memory per TiB of data.
 pub const DISK_SIZE_MAX: MiB = MiB(16 << 20);
 
-/// Among the secrets of a repository: what encrypts it, as 64 hexadecimal digits.
+/// Name of the secret that holds a repository's encryption key, as 64 hexadecimal digits.
 pub const KEY: &str = "key";
-/// What nodes get instead of [`KEY`].
+/// Name of the secret that nodes get instead of [`KEY`].
 pub const NODE_KEY: &str = "node_key";
-/// The id of its S3 key.
+/// Name of the secret that holds the S3 access key id.
 pub const ACCESS_KEY: &str = "access_key";
-/// Its S3 key.
+/// Name of the secret that holds the S3 secret key.
 pub const SECRET_KEY: &str = "secret_key";
 
 const MINUTE_US: u64 = 60_000_000;
 const DAY_US: u64 = 1440 * MINUTE_US;
 
-/// When a backup was begun, in microseconds since 1970. People see it in hexadecimal.
+/// The start time of a backup in microseconds since the Unix epoch. Displayed in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackupId(pub u64);
@@ -43,7 +43,7 @@ impl fmt::Display for BackupId {
     }
 }
 
-/// A text is not a [`BackupId`] as people see it.
+/// Text that cannot be parsed as a [`BackupId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:.40} is not the id of a backup; `gantry backup catalog INSTANCE` lists them")]
 pub struct InvalidBackupId {
@@ -64,25 +64,25 @@ impl FromStr for BackupId {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Repository {
     pub name: RepositoryName,
-    /// As [`Place::parse`] reads it.
+    /// The location, in a form that [`Place::parse`] accepts.
     pub place: String,
-    /// Only S3 has one.
+    /// Used only for S3.
     pub region: String,
-    /// Has [`KEY`]. It is sealed in the log, and a node gets [`NODE_KEY`] with each call.
+    /// Contains [`KEY`]. It is sealed in the log, and a node gets [`NODE_KEY`] with each call.
     pub key: SecretParams,
-    /// Has [`ACCESS_KEY`] and [`SECRET_KEY`] for S3. It is sealed too.
+    /// Contains [`ACCESS_KEY`] and [`SECRET_KEY`] for S3. It is sealed too.
     pub credentials: SecretParams,
     pub keep: Retention,
-    /// When rounds of backups begin, in minutes after midnight UTC.
+    /// The start times of backup rounds, in minutes after midnight UTC.
     pub schedule: BTreeSet<u16>,
-    /// The instances of a round; `None` means all.
+    /// A round backs up the instances with this tag; `None` means all instances.
     pub tag: Option<String>,
-    /// Rounds up to this time are over.
+    /// All rounds up to this time have finished.
     pub done_until: Timestamp,
 }
 
 impl Repository {
-    /// Without a schedule; it keeps all backups.
+    /// Creates a repository that has no schedule and keeps all backups.
     #[must_use]
     pub fn new(name: RepositoryName, place: String, secrets: PrivateParams) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl Repository {
         self.key.secret().into_iter().chain(self.credentials.secret())
     }
 
-    /// Without the values of its secrets, for views and journals.
+    /// Returns a copy without secret values, for views and journals.
     #[must_use]
     pub fn redacted(&self) -> Self {
         Self {
@@ -113,7 +113,7 @@ impl Repository {
         }
     }
 
-    /// The time of the latest round, unless that is over. Earlier ones are not made up for.
+    /// The time of the latest round, unless it has finished. Earlier missed rounds are skipped.
     #[must_use]
     pub fn due(&self, now: Timestamp) -> Option<Timestamp> {
         let latest = |minute: &u16| {
@@ -124,33 +124,35 @@ impl Repository {
     }
 }
 
-/// The place of a repository.
+/// The parsed location of a repository.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Place<'a> {
     /// An absolute path, the same on all nodes.
     Directory(&'a str),
-    /// A bucket.
+    /// An S3 bucket.
     S3(S3Place<'a>),
 }
 
 /// The parts of `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct S3Place<'a> {
-    /// With its scheme.
+    /// The host and port, with the URL scheme.
     pub endpoint: &'a str,
     pub bucket: &'a str,
     /// May be empty.
     pub prefix: &'a str,
 }
 
-/// A text is not a [`Place`]. The error does not repeat the text, which may contain a password.
+/// Text that is not a [`Place`]. The error omits the text, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
 pub struct InvalidPlace;
 
 impl<'a> Place<'a> {
+    /// Parses a repository location.
+    ///
     /// # Errors
-    /// When the text is neither an absolute path nor the address of a bucket.
+    /// [`InvalidPlace`] if the text is neither an absolute path nor the URL of a bucket.
     pub fn parse(text: &'a str) -> Result<Self, InvalidPlace> {
         let is_plain = |part: &str| {
             let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
@@ -175,17 +177,18 @@ impl<'a> Place<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Retention {
-    /// The latest N.
+    /// Keep the latest N backups.
     pub last: u32,
-    /// The latest one of each of N days.
+    /// Keep the latest backup of each of N days.
     pub daily: u32,
-    /// The same for weeks, which begin on Monday.
+    /// Keep the latest backup of each of N weeks, which begin on Monday.
     pub weekly: u32,
-    /// The same for months.
+    /// Keep the latest backup of each of N months.
     pub monthly: u32,
 }
 
-/// Counts months. The Gregorian calendar repeats after 400 years, here from March of the year 0.
+/// Converts days since the Unix epoch to a month count that starts in March of the year 0. An era
+/// is the 400 years after which the Gregorian calendar repeats.
 fn month_of(day: u64) -> u64 {
     let era = (day + 719_468) / 146_097;
     let day = (day + 719_468) % 146_097;
@@ -195,7 +198,7 @@ fn month_of(day: u64) -> u64 {
 }
 
 impl Retention {
-    /// Those that any rule keeps, of the backups of one instance.
+    /// Returns the backups of one instance that at least one rule keeps.
     pub fn kept(self, all: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
         let all: BTreeSet<_> = all.collect();
         if self == Self::default() {
@@ -222,11 +225,11 @@ impl Retention {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Victims {
-    /// Those that the [`Retention`] does not keep.
+    /// The backups that the [`Retention`] does not keep.
     Expired,
-    /// All of one instance.
+    /// All backups of one instance.
     Instance(InstanceName),
-    /// These.
+    /// The listed backups.
     Backups(Vec<BackupId>),
 }
 
@@ -235,11 +238,11 @@ pub enum Victims {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RepositoryChange {
-    /// Adds or replaces one.
+    /// Adds or replaces a repository.
     Set(Box<Repository>),
-    /// Its content stays.
+    /// Removes a repository from the configuration. Its content is not deleted.
     Remove(RepositoryName),
-    /// The round of this time is over.
+    /// Records that the round scheduled for this time has finished.
     RoundEnded(RepositoryName, Timestamp),
 }
 
@@ -257,9 +260,9 @@ pub struct BackupInfo {
     pub n_backups: u32,
     /// The size of all disks.
     pub disk_bytes: u64,
-    /// How many of them were read.
+    /// The bytes that were read from the disks.
     pub read_bytes: u64,
-    /// What was written to the repository.
+    /// The bytes that were written to the repository.
     pub sent_bytes: u64,
     /// Whether the next prune removes it.
     pub is_expired: bool,
@@ -268,7 +271,7 @@ pub struct BackupInfo {
 }
 
 impl BackupInfo {
-    /// What is known without reading the backup.
+    /// Creates the row for a damaged backup that cannot be read.
     #[must_use]
     pub fn unreadable(id: BackupId, instance: Option<InstanceName>, n_backups: u32) -> Self {
         let (capture, disk_bytes, read_bytes, sent_bytes, is_expired) = Default::default();

@@ -1,4 +1,6 @@
-//! What the OS parameters of an image mean. The hypervisor makes cloud-init's seed of them.
+//! The cloud-init parameters of instances that are installed from an image.
+//!
+//! The hypervisor driver builds cloud-init's seed from them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,36 +13,36 @@ pub const SSH_KEYS: &str = "ssh-keys";
 /// The parameter that cloud-init gets as its user data.
 pub const USER_DATA: &str = "user-data";
 
-/// Most bytes of a parameter: the usual limit of clouds. Every start of the guest carries them.
+/// Maximum size of a parameter, as in most clouds. The parameters are sent with every guest start.
 pub const CLOUD_INIT_BYTES_MAX: usize = 64 * 1024;
 
-/// The C library uses no more.
+/// The C library uses at most this many name servers.
 const NAME_SERVERS_MAX: usize = 3;
 
 /// The OS parameters that are meant for cloud-init.
 pub const PARAMETERS: [&str; 5] = ["cloud-init", "dns", SSH_KEYS, "user", USER_DATA];
 
-/// What cloud-init is told besides the name and the interfaces of its guest.
+/// The cloud-init configuration of a guest, apart from its name and NICs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CloudInit {
-    /// The account that gets the keys; `None` is the image's own.
+    /// The account that gets the keys; `None` means the image's default user.
     pub user: Option<String>,
     /// Lines of `authorized_keys`.
     pub ssh_keys: Vec<String>,
     /// Name servers, for interfaces with a static address.
     pub dns: Vec<IpAddr>,
-    /// Passed on as it is; may be empty.
+    /// Passed on unchanged; may be empty.
     pub user_data: String,
 }
 
-/// A parameter that cloud-init could not use. Values are not repeated: one may be a private key.
+/// A parameter that cloud-init could not use. The value is omitted, as it may be a private key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloudInitError {
     /// There is no parameter of this name.
     #[error("images have no OS parameter {0}; they have {known}", known = PARAMETERS.join(", "))]
     Unknown(String),
-    /// Its name, and what is accepted.
+    /// The parameter's name and a description of the accepted values.
     #[error("OS parameter {0} must be {1}")]
     BadValue(String, &'static str),
 }
@@ -51,7 +53,7 @@ fn is_user(name: &str) -> bool {
     name.len() <= 32 && name.starts_with(is_first) && name.chars().all(is_other)
 }
 
-/// Options may come before the type. Every public key begins with the length of its type's name.
+/// Options may precede the key type. A key starts with the length of its type name, hence `AAAA`.
 fn is_public_key(line: &str) -> bool {
     let is_type = |word: &str| ["ssh-", "ecdsa-", "sk-"].iter().any(|it| word.starts_with(it));
     let mut pairs = line.split_whitespace().zip(line.split_whitespace().skip(1));
@@ -59,11 +61,11 @@ fn is_public_key(line: &str) -> bool {
 }
 
 impl CloudInit {
-    /// Reads the parameters; `None` if they turn cloud-init off. Each is checked alone, so that a
-    /// new default cannot keep an instance from starting.
+    /// Parses the parameters; returns `None` if they disable cloud-init. Each is checked on its
+    /// own, so that a new default cannot prevent an instance from starting.
     ///
     /// # Errors
-    /// Names the first one that is unknown or wrong.
+    /// A [`CloudInitError`] for the first parameter that is unknown or invalid.
     pub fn from_parameters(all: &BTreeMap<String, String>) -> Result<Option<Self>, CloudInitError> {
         let mut read = Self::default();
         let mut is_on = true;
@@ -90,7 +92,7 @@ impl CloudInit {
                         return Err(bad("public keys as in authorized_keys, one per line"));
                     }
                 }
-                // cloud-init ignores data whose first line does not say what they are.
+                // cloud-init ignores user data whose first line does not declare its format.
                 USER_DATA
                     if value.is_empty()
                         || ["#", "Content-Type:"].iter().any(|it| value.starts_with(it)) =>

@@ -1,4 +1,4 @@
-//! The cluster itself.
+//! The cluster object and join tokens.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,11 @@ pub struct Cluster {
     /// Never changes.
     pub uuid: ClusterUuid,
     pub name: ClusterName,
-    /// When it was made.
+    /// The creation time.
     pub ctime: Timestamp,
-    /// When its own fields changed last.
+    /// When the cluster object itself was last modified.
     pub mtime: Timestamp,
-    /// Number of changes of its own fields.
+    /// Counts modifications of the cluster object itself.
     pub serial: Serial,
     /// Hypervisors in use; the first is the default.
     pub enabled_hypervisors: Vec<HypervisorKind>,
@@ -36,11 +36,11 @@ pub struct Cluster {
     pub shared_file_storage_dir: String,
     /// First three bytes of generated MAC addresses, `aa:00:00`.
     pub mac_prefix: String,
-    /// How many nodes should hold the log.
+    /// The desired number of master candidates.
     pub candidate_pool_size: u32,
-    /// How many jobs run at the same time.
+    /// Maximum number of jobs that run at the same time.
     pub max_running_jobs: u32,
-    /// Most unfinished jobs of a user who may only operate instances.
+    /// Maximum number of unfinished jobs of a user who may only operate instances.
     pub max_jobs_per_user: u32,
     /// How many running jobs are tracked.
     pub max_tracked_jobs: u32,
@@ -52,13 +52,13 @@ pub struct Cluster {
     pub tags: Vec<String>,
     /// Certificate of the cluster's CA, PEM. Public.
     pub ca_certificate: String,
-    /// Parameters of interfaces that have none of their own.
+    /// Defaults of NIC parameters.
     pub nicparams: NicParams,
-    /// What else an operator sets.
+    /// The remaining settings.
     pub settings: ClusterSettings,
-    /// What instances may be like.
+    /// The instance policy.
     pub policy: InstancePolicy,
-    /// Sorted by name. Changing them does not count as a change of its own fields.
+    /// Sorted by name. Changing them does not count as a modification of the cluster object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<crate::config::images::Image>,
 }
@@ -76,8 +76,8 @@ impl Cluster {
         instance.hvparams.over(&self.hypervisor_defaults(&instance.os))
     }
 
-    /// A new cluster, with nothing in use, a policy that allows every instance, and Ganeti's
-    /// defaults for the rest.
+    /// Creates a cluster with no enabled hypervisors or disk templates, a policy that allows every
+    /// instance, and Ganeti's defaults for everything else.
     #[must_use]
     pub fn new(uuid: ClusterUuid, name: ClusterName, at: Timestamp) -> Self {
         Self {
@@ -115,13 +115,13 @@ pub struct Successor {
     pub name: ClusterName,
 }
 
-/// Longest life of a join token: a week. It is as good as a key to the cluster; one that lies
-/// around longer is an accident.
+/// Maximum validity of a join token: a week. A token is as powerful as a key to the cluster, and
+/// one that stays unused for longer has been forgotten.
 pub const TOKEN_VALID_MAX: Millis = Millis(7 * 24 * 3600 * 1000);
 
 impl JoinTokenRecord {
-    /// Whether it is refused because of the time. One that would be good for longer than any token
-    /// was made while a clock was wrong.
+    /// Whether the token has expired. A token that expires later than the maximum validity allows
+    /// was issued while a clock was wrong, and also counts as expired.
     #[must_use]
     pub fn has_expired(&self, now: Timestamp) -> bool {
         let longest = (TOKEN_VALID_MAX.0 + CLOCK_SLACK.0) * 1000;
@@ -129,7 +129,7 @@ impl JoinTokenRecord {
     }
 }
 
-/// A one-time token by which a node may join. The secret itself is never stored.
+/// A one-time token with which a node can join. The secret itself is never stored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JoinTokenRecord {
@@ -139,20 +139,19 @@ pub struct JoinTokenRecord {
     pub node_name: NodeName,
     /// The id that the node will have.
     pub node: NodeUuid,
-    /// From then on it is refused.
     pub expires: Timestamp,
     /// The master candidates that may be shown the secret. When one of them is removed or demoted,
     /// the token is no longer valid.
     pub shown_to: BTreeSet<NodeUuid>,
-    /// SHA-256 of the certificate request that used it. The same request may come again (its answer
-    /// may have been lost), another may not.
+    /// SHA-256 of the certificate request that used the token. Only the same request may be
+    /// repeated, because its reply may have been lost.
     pub redeemed_by: Option<String>,
-    /// What the node is to be like.
+    /// The join options of the node.
     pub terms: NodeTerms,
-    /// For a node that rejoins the cluster: what changes. The rest stays.
+    /// For a node that rejoins the cluster: the settings to change. All others are kept.
     pub readd: Option<Box<NodeChange>>,
-    /// Urgency of the job that will add the node.
+    /// Priority of the job that will add the node.
     pub priority: i8,
-    /// Who asked for the node and why: goes into that job.
+    /// The reason trail of that job.
     pub reason: Vec<Reason>,
 }

@@ -1,7 +1,7 @@
-//! Inheritance: cluster, then node group, then the node or interface itself (rows P3, P11, P12,
-//! P15, P78). Nothing else combines these levels.
+//! Parameter inheritance from the cluster to the node group to the node or NIC.
 //!
-//! Deliberately absent: hypervisor and backend parameters, which groups do not have.
+//! No other code combines these levels. Hypervisor and backend parameters are not handled here,
+//! because groups do not have them.
 
 use super::{
     Cluster, InstancePolicy, Nic, NicOverrides, NicParams, NodeGroup, NodeOverrides, NodeParams,
@@ -13,18 +13,18 @@ use crate::ids::NetworkUuid;
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults<'a> {
     pub cluster: &'a Cluster,
-    /// `None` gives the values of the cluster alone.
+    /// With `None`, only the cluster's values apply.
     pub group: Option<&'a NodeGroup>,
 }
 
 impl<'a> Defaults<'a> {
-    /// The values of the cluster alone.
+    /// The cluster's defaults, without a node group.
     #[must_use]
     pub fn of(cluster: &'a Cluster) -> Self {
         Self { cluster, group: None }
     }
 
-    /// The parameters of a node that sets `own`.
+    /// The effective parameters of a node with these overrides.
     #[must_use]
     pub fn node_parameters(self, own: &NodeOverrides) -> NodeParams {
         let of_cluster = &self.cluster.settings.ndparams;
@@ -34,7 +34,7 @@ impl<'a> Defaults<'a> {
         }
     }
 
-    /// The out-of-band program of a node that sets `own`. `!` disables an inherited one.
+    /// The out-of-band program of a node with these overrides. `!` disables an inherited one.
     #[must_use]
     pub fn oob_program(self, own: &'a NodeOverrides) -> Option<&'a str> {
         let of_group = self.group.map(|group| &group.settings.ndparams);
@@ -53,7 +53,7 @@ impl<'a> Defaults<'a> {
         }
     }
 
-    /// The instance policy.
+    /// The effective instance policy.
     #[must_use]
     pub fn policy(self) -> InstancePolicy {
         match self.group {
@@ -68,14 +68,14 @@ impl<'a> Defaults<'a> {
         self.group?.networks.get(&network)
     }
 
-    /// How a node connects an interface.
+    /// The effective parameters of a NIC.
     #[must_use]
     pub fn nic_parameters(self, nic: &Nic) -> NicParams {
         let connection = nic.network.and_then(|network| self.connection(network));
         nic.nicparams.over(connection.unwrap_or(&self.cluster.nicparams))
     }
 
-    /// An interface with all parameters set, as a node needs it.
+    /// Returns a copy of a NIC with all parameters set, as a node needs it.
     #[must_use]
     pub fn filled(self, nic: &Nic) -> Nic {
         let NicParams { mode, link, vlan } = self.nic_parameters(nic);

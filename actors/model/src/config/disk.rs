@@ -1,4 +1,4 @@
-//! Disks.
+//! Disks of instances, and the volumes that nodes see of them.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,8 +8,8 @@ use crate::names::InstanceName;
 use crate::params::KvmParams;
 use crate::units::MiB;
 
-/// Most disks of an instance (row H146): Ganeti's limit (constant MAX_DISKS), on which names such
-/// as `disk.size/15` rely. More would be refused by guests' buses anyway.
+/// Maximum number of disks per instance. This is Ganeti's `MAX_DISKS`, on which field names such as
+/// `disk.size/15` rely. The guest's buses would not accept more anyway.
 pub const DISKS_MAX: u32 = 16;
 
 /// Whether a guest may write.
@@ -29,7 +29,7 @@ impl DiskMode {
         *self == Self::Rw
     }
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -39,21 +39,21 @@ impl DiskMode {
     }
 }
 
-/// What one replica of a mirrored disk does on its node.
+/// The current role of one replica of a mirrored disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MirrorRole {
-    /// It follows the other replica. Nothing uses it.
+    /// The replica follows its peer and is not in use.
     Secondary,
-    /// It is used here, and the other replica may be used too: while a running guest moves.
+    /// Both replicas may be in use, as during a live migration.
     Shared,
-    /// It is used here and nowhere else.
+    /// Only this replica is in use.
     Primary,
 }
 
 impl MirrorRole {
-    /// The word for it.
+    /// The name of the role in messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -64,30 +64,30 @@ impl MirrorRole {
     }
 }
 
-/// How one replica of a mirrored disk stands, as its node says.
+/// The status of one replica of a mirrored disk, as its node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MirrorState {
-    /// Its role; `None` where it does not even follow, as after a boot of the machine.
+    /// `None` if the replica is not active, for example after a reboot of the node.
     pub role: Option<MirrorRole>,
-    /// Whether it has all that was ever written to the disk, as far as it knows. Without a
-    /// connection it cannot know what was written since.
+    /// Whether the replica believes that it has all writes. While it is disconnected, it cannot
+    /// know about later writes.
     pub in_sync: bool,
-    /// Whether it is the target of a copy that has not finished. Only a running replica knows.
+    /// Whether it is the target of an unfinished sync. Only an active replica knows this.
     pub is_inconsistent: bool,
-    /// How much it still has to get.
+    /// The amount of data that remains to be synced.
     pub missing: MiB,
     pub trouble: Option<ReplicaTrouble>,
 }
 
-/// Why a replica does not follow the other one.
+/// Why a replica is not following its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicaTrouble {
     /// Its own storage is missing or has failed.
     StorageFailed,
-    /// It does not reach the other replica.
+    /// It cannot reach its peer.
     Disconnected,
-    /// It has stopped trying to, usually because both were written independently.
+    /// It has stopped trying to connect, usually after a split brain.
     StandAlone,
 }
 
@@ -95,10 +95,10 @@ pub enum ReplicaTrouble {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Disk {
-    /// Its id; also in the names of everything made for it.
+    /// Also part of the names of the disk's files and volumes.
     pub uuid: DiskUuid,
     pub instance: InstanceUuid,
-    /// Its place among the disks of the instance, from 0.
+    /// The position among the disks of the instance, from 0.
     pub index: u32,
     pub size: MiB,
     /// Whether the guest may write.
@@ -106,18 +106,18 @@ pub struct Disk {
     /// A name given by the user.
     pub name: Option<String>,
     pub location: DiskLocation,
-    /// Set from the beginning of a growth until the disk has its size and is wiped.
+    /// Set from the start of `grow-disk` until the disk has its new size and is wiped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
-    /// Set while it must not be started or backed up.
+    /// Set while the disk's content is unusable, which blocks starts and backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<DiskDamage>,
-    /// Its first id, if a move or a conversion has given it another one.
+    /// The disk's original id, if a move or a conversion has given it a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<DiskUuid>,
 }
 
-/// Why the content of a disk is not what any guest has left.
+/// Why the content of a disk is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -130,32 +130,32 @@ pub enum DiskDamage {
     Lost,
 }
 
-/// A disk that belongs to no instance, and keeps its data until one attaches it (row O117).
+/// A disk that belongs to no instance. It keeps its data until it is attached again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DetachedDisk {
-    /// As its last instance had it.
+    /// The disk as it was configured in its last instance.
     pub disk: Disk,
     /// The name of that instance.
     pub owner: InstanceName,
-    /// The nodes that store it; none if all nodes reach it.
+    /// The nodes that store the disk; empty for shared storage.
     pub nodes: Vec<NodeUuid>,
 }
 
-/// A growth that has not finished. The real size is between `from` and [`Disk::size`].
+/// An unfinished `grow-disk`. The real size is between `from` and [`Disk::size`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Growth {
-    /// The size on record before.
+    /// The configured size before the growth.
     pub from: MiB,
-    /// Where the device ended before, which may have been later.
+    /// The real size of the device before the growth, which may be larger than `from`.
     pub unused_from: MiB,
-    /// The last run of the instance when it began. A later run may have used the new space.
+    /// The instance's run epoch when the growth started. A later run may have used the new space.
     pub epoch: RunEpoch,
 }
 
-/// A small disk with the state of a part of the machine, which the guest does not see as a disk.
-/// That state is so replicated, moved and captured with the other disks. The name says what it is.
+/// A small disk that stores firmware state and is not visible as a disk in the guest. The state is
+/// thus replicated, moved and backed up with the other disks. The disk's name determines its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -167,16 +167,16 @@ pub enum FirmwareDisk {
 }
 
 impl FirmwareDisk {
-    /// All of them, in the order in which a new instance gets them.
+    /// All kinds, in the order in which a new instance gets them.
     pub const ALL: [Self; 2] = [Self::Variables, Self::Tpm];
 
-    /// The one with this name.
+    /// The kind of firmware disk that has this name, if any.
     #[must_use]
     pub fn named(name: Option<&str>) -> Option<Self> {
         Self::ALL.into_iter().find(|disk| Some(disk.name()) == name)
     }
 
-    /// The name that makes a disk this one.
+    /// The reserved disk name for this kind.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -185,7 +185,7 @@ impl FirmwareDisk {
         }
     }
 
-    /// What it holds, for messages.
+    /// Describes the content, for messages.
     #[must_use]
     pub fn content(self) -> &'static str {
         match self {
@@ -196,7 +196,7 @@ impl FirmwareDisk {
 }
 
 impl KvmParams {
-    /// Whether the machine has the part whose state is on this disk.
+    /// Whether the guest has the device whose state this disk stores.
     #[must_use]
     pub fn uses(&self, disk: FirmwareDisk) -> bool {
         match disk {
@@ -206,21 +206,21 @@ impl KvmParams {
     }
 }
 
-/// The size of a new one: the smallest that every template has.
+/// The size of a new firmware disk: the smallest that every template supports.
 pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
 
-/// The largest that one may be. It is overwritten if it has no such state, and policies ignore it,
-/// so it must be too small for anybody's data.
+/// Maximum size of a firmware disk. Such a disk is overwritten if it contains no firmware state,
+/// and policies ignore it, so it must be too small for user data.
 pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
 
 impl Disk {
-    /// What identifies it across moves and conversions.
+    /// An id that stays the same across moves and conversions.
     #[must_use]
     pub fn lasting_id(&self) -> DiskUuid {
         self.origin.unwrap_or(self.uuid)
     }
 
-    /// What it is, if it is a [`FirmwareDisk`].
+    /// The kind of [`FirmwareDisk`], if this is one.
     #[must_use]
     pub fn firmware(&self) -> Option<FirmwareDisk> {
         FirmwareDisk::named(self.name.as_deref())
@@ -232,14 +232,13 @@ impl Disk {
         self.firmware().is_some()
     }
 
-    /// How it is stored.
     #[must_use]
     pub fn template(&self) -> DiskTemplate {
         self.location.template()
     }
 }
 
-/// What one node is told about a disk; see [`Instance::volume`](super::Instance::volume). The two
+/// A node's view of a disk; see [`Instance::volume`](super::Instance::volume). The two
 /// nodes of a replicated disk get different volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -249,7 +248,7 @@ pub struct Volume {
     pub instance: InstanceUuid,
     /// The position among the disks of the instance, from 0.
     pub index: u32,
-    /// The minimum size. A storage may round up.
+    /// The minimum size. The storage backend may round it up.
     pub size: MiB,
     pub mode: DiskMode,
     /// `None` if the disk is not replicated.
@@ -260,7 +259,6 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// How it is stored.
     #[must_use]
     pub fn template(&self) -> DiskTemplate {
         self.location.template()

@@ -1,5 +1,4 @@
-//! The `config.ini` of an export (X204), as text and as sections. What its keys mean is decided by
-//! the logical units.
+//! Parses and writes the `config.ini` of an export. The logical units interpret its keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,28 +7,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::params::PrivateParams;
 
-/// Largest `config.ini`. That of an instance with the most disks and interfaces has 6 KiB.
+/// Maximum size of a `config.ini`. With the maximum number of disks and NICs, it has 6 KiB.
 pub const CONFIG_BYTES_MAX: usize = 256 * 1024;
 
-/// What a node needs to read an instance of another cluster (X206): the id and the address of its
-/// node, the fingerprint of that cluster's authority, and the secret of the offer.
+/// The keys that a node needs to read an instance from another cluster: the id and address of the
+/// source node, the fingerprint of that cluster's CA, and the secret of the offer.
 pub const HANDSHAKE: [&str; 4] = ["node", "address", "authority", SECRET];
 
 /// The key of the secret.
 pub const SECRET: &str = "secret";
 
-/// Shortest secret. Anybody who reaches the node can guess.
+/// Minimum length of the secret. Anyone who can reach the node can try to guess it.
 pub const SECRET_CHARS_MIN: usize = 32;
 
 /// The names of the sections.
 pub mod section {
-    /// About the export itself.
+    /// Metadata of the export itself.
     pub const EXPORT: &str = "export";
     /// The instance with its devices.
     pub const INSTANCE: &str = "instance";
-    /// Hypervisor parameters that somebody has set.
+    /// Hypervisor parameters that were set explicitly.
     pub const HYPERVISOR: &str = "hypervisor";
-    /// The others, which Ganeti would refuse if it did not know them.
+    /// The other hypervisor parameters. They are separate because Ganeti rejects unknown ones.
     pub const UNCHANGED: &str = "gantry_hypervisor_defaults";
     /// Backend parameters.
     pub const BACKEND: &str = "backend";
@@ -37,7 +36,7 @@ pub mod section {
     pub const OS: &str = "os";
 }
 
-/// This key marks an export of whole disks, and has the OS of its instance, which may be empty.
+/// This key marks an export of raw disks. Its value is the instance's OS, which may be empty.
 pub const LABEL: &str = "os_label";
 
 /// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
@@ -45,7 +44,7 @@ pub const RAW_OS: &str = "noop";
 
 const PRIVATE: &str = "os_private";
 
-/// Whether blanks at the end of a line belong to its value.
+/// Whether trailing whitespace is part of the values in this section.
 fn is_verbatim(section: &str) -> bool {
     ["os", PRIVATE].contains(&section)
 }
@@ -57,7 +56,7 @@ pub type Section = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ExportConfig {
-    /// All sections but `os_private`.
+    /// All sections except `os_private`.
     pub sections: BTreeMap<String, Section>,
     /// The section `os_private`.
     pub private: PrivateParams,
@@ -66,13 +65,13 @@ pub struct ExportConfig {
 /// An export that a node has found.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FoundExport {
-    /// Its directory, absolute.
+    /// The absolute path of the export's directory.
     pub path: String,
     /// Changes when the export is replaced.
     pub stamp: u64,
-    /// The length of each dump that can be read, by its name.
+    /// The length of each readable dump, by name.
     pub dump_bytes: BTreeMap<String, u64>,
-    /// Whether a master has written `config`. The master sets this, whatever a node says.
+    /// Whether a master has signed `config`. Only the master sets this; nodes are not trusted.
     #[serde(skip)]
     pub is_signed: bool,
     /// The private parameters whose values cannot reach the node. The master sets this before it
@@ -82,7 +81,7 @@ pub struct FoundExport {
     pub config: ExportConfig,
 }
 
-/// A line of a `config.ini` cannot be read.
+/// A line of a `config.ini` that cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} must be [SECTION], or KEY = VALUE in one")]
 pub struct ConfigSyntaxError {
@@ -91,11 +90,11 @@ pub struct ConfigSyntaxError {
 }
 
 impl ExportConfig {
-    /// Reads what Python's `configparser` writes. Libraries for INI files change some values, such
-    /// as scripts with comments or passwords that end with a blank, so none is used.
+    /// Parses the output of Python's `configparser`. No INI library is used, because they alter
+    /// some values, such as scripts with comments or passwords that end with a space.
     ///
     /// # Errors
-    /// When a line is neither the header of a section nor a key in one.
+    /// [`ConfigSyntaxError`] if a line is neither a section header nor a key within a section.
     pub fn parse(text: &str) -> Result<Self, ConfigSyntaxError> {
         let mut sections: BTreeMap<String, Section> = BTreeMap::new();
         let mut section = None;
@@ -147,25 +146,25 @@ impl ExportConfig {
         text
     }
 
-    /// A value; `None` if it is missing or empty, or is Python's `None`.
+    /// Returns a value; `None` if it is missing, empty or Python's `None`.
     #[must_use]
     pub fn get(&self, section: &str, key: &str) -> Option<&str> {
         let value = self.sections.get(section)?.get(key)?.as_str();
         Some(value).filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case("none"))
     }
 
-    /// The keys and values of a section; none if it is missing.
+    /// The keys and values of a section; empty if the section is missing.
     pub fn section(&self, name: &str) -> impl Iterator<Item = (&String, &String)> {
         self.sections.get(name).into_iter().flatten()
     }
 
-    /// The keys that name dumps, with these names.
+    /// The `*_dump` keys with their file names.
     pub fn dumps(&self) -> impl Iterator<Item = (&String, &String)> {
         let all = self.section("instance").filter(|(key, _)| key.ends_with("_dump"));
         all.take(crate::config::DISKS_MAX as usize)
     }
 
-    /// Adds a value, and its section.
+    /// Sets a value, and creates its section if necessary.
     pub fn set(&mut self, section: &str, key: impl Into<String>, value: impl ToString) {
         self.sections.entry(section.to_owned()).or_default().insert(key.into(), value.to_string());
     }

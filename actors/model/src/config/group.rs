@@ -1,4 +1,4 @@
-//! Node groups, and what they set for their nodes and instances (rows P3, P20, P21, P26).
+//! Node groups and the settings that their nodes and instances inherit.
 
 use std::collections::BTreeMap;
 
@@ -51,28 +51,27 @@ pub struct GroupSettings {
     pub hv_state: States,
     /// Only stored, as in Ganeti.
     pub disk_state: States,
-    /// Never has a standard instance.
+    /// Never contains the `std` specification.
     pub policy: PolicyChange,
 }
 
-/// Whether allocators put new instances into a group (O109).
+/// Whether allocators put new instances into a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AllocPolicy {
     #[default]
     Preferred,
-    /// Only if no preferred group has room.
+    /// Only if no preferred group has enough capacity.
     LastResort,
-    /// Never.
     Unallocable,
 }
 
 impl AllocPolicy {
-    /// All of them.
+    /// All policies.
     pub const ALL: [Self; 3] = [Self::Preferred, Self::LastResort, Self::Unallocable];
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -83,7 +82,7 @@ impl AllocPolicy {
     }
 }
 
-/// A value of its own, or the word `default` to inherit it again (P18).
+/// An explicit value, or the keyword `default` to inherit the value again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum OrDefault<T> {
@@ -119,7 +118,7 @@ pub struct GroupPolicyChange {
 }
 
 impl GroupPolicyChange {
-    /// The group's own values after this change.
+    /// Applies this change to the group's current overrides.
     #[must_use]
     pub fn over(self, own: PolicyChange) -> PolicyChange {
         PolicyChange {

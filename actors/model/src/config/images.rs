@@ -1,5 +1,7 @@
-//! The cluster's images. The configuration names each one and the nodes that have a copy; the
-//! copies are raw files, so that they can be cloned.
+//! OS images that instances can be installed from.
+//!
+//! The configuration lists each image and the nodes that have a copy. The copies are raw files, so
+//! that they can be cloned.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +11,17 @@ use crate::ids::{ImageUuid, NodeUuid};
 use crate::names::ImageName;
 use crate::units::{MiB, Timestamp};
 
-/// Most images of a cluster. Higher makes every answer with the cluster's configuration longer.
+/// Maximum number of images. They are part of every reply that contains the cluster object.
 pub const IMAGES_MAX: usize = 256;
 
-/// Longest path or URL of an image. The configuration keeps it.
+/// Maximum length of an image's path or URL, which is stored in the configuration.
 const PLACE_BYTES_MAX: usize = 2048;
 
-/// The OS `image:NAME` is installed from an image. This prefix alone stands for all of them in the
-/// cluster's settings. `image` is the name of an OS definition for Ganeti.
+/// The OS `image:NAME` is installed from an image. In the cluster's settings, the prefix alone
+/// stands for all images. Plain `image` is already the name of a Ganeti OS definition.
 pub const IMAGE_OS: &str = "image:";
 
-/// The name of the image, if this OS is one.
+/// The name of the image, if this OS refers to one.
 #[must_use]
 pub fn image_of(os: &str) -> Option<&str> {
     os.strip_prefix(IMAGE_OS)
@@ -29,11 +31,11 @@ pub fn image_of(os: &str) -> Option<&str> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Image {
-    /// Names its file on the nodes.
+    /// Also the name of the image's file on the nodes.
     pub uuid: ImageUuid,
     pub name: ImageName,
     pub content: ImageContent,
-    /// The URL, file or instance that it came from, for people.
+    /// The URL, file or instance that the image came from. Only informational.
     pub source: String,
     /// When it was added.
     pub ctime: Timestamp,
@@ -45,9 +47,9 @@ pub struct Image {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ImageContent {
-    /// The smallest disk that holds it.
+    /// The size of the smallest disk that can hold the image.
     pub size: MiB,
-    /// Of the raw file, in hexadecimal.
+    /// The hash of the raw file, in hexadecimal.
     pub sha256: String,
 }
 
@@ -56,15 +58,15 @@ pub struct ImageContent {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ImageChange {
-    /// Refused if its name is taken.
+    /// Adds an image. Rejected if the name is taken.
     Add(Box<Image>),
-    /// Another node has a copy. Refused if the image is gone.
+    /// Records that another node has a copy. Rejected if the image no longer exists.
     Copied { image: ImageUuid, node: NodeUuid },
-    /// Instances keep their disks.
+    /// Removes an image. Instances that were installed from it keep their disks.
     Remove(ImageUuid),
 }
 
-/// Where a new image comes from, and what vouches for it. Each place is a URL or an absolute path
+/// Where a new image comes from and how it is verified. Each location is a URL or an absolute path
 /// on the node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -80,13 +82,13 @@ pub struct ImageSource {
     pub keyring: Option<String>,
 }
 
-/// Whether a place has to be downloaded.
+/// Whether a location is a URL and not a local path.
 #[must_use]
 pub fn is_download(place: &str) -> bool {
     ["https://", "http://", "ftp://"].iter().any(|scheme| place.starts_with(scheme))
 }
 
-/// Why the path or URL of an image is refused. Each message completes the sentence "it must be".
+/// Why the path or URL of an image is invalid. Each message completes the sentence "it must be".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImagePlaceError {
     #[error("at most {PLACE_BYTES_MAX} bytes long")]
@@ -102,7 +104,7 @@ pub enum ImagePlaceError {
 /// Checks the path or URL of an image.
 ///
 /// # Errors
-/// When it is neither, or cannot be stored and shown safely.
+/// An [`ImagePlaceError`] if it is neither, or cannot be stored and shown safely.
 pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
     if place.len() > PLACE_BYTES_MAX {
         return Err(ImagePlaceError::TooLong);
@@ -110,7 +112,7 @@ pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
     if place.contains(char::is_control) {
         return Err(ImagePlaceError::ControlCharacter);
     }
-    // Anywhere: a password can have slashes, and curl accepts a third one after the scheme.
+    // Reject `@` anywhere: a password can contain slashes, and curl accepts `https:///`.
     if is_download(place) && place.contains('@') {
         return Err(ImagePlaceError::Password);
     }
@@ -120,15 +122,15 @@ pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
     Ok(())
 }
 
-/// A place as lists and logs show it: the query of a URL may contain a token.
+/// Strips the query and fragment from a URL for lists and logs, because they may contain a token.
 #[must_use]
 pub fn without_query(place: &str) -> &str {
     place.split(['?', '#']).next().filter(|_| is_download(place)).unwrap_or(place)
 }
 
-/// A text as the logs of requests and commands keep it: if it has a URL, even a mistyped one, `***`
-/// replaces the login and the query. Where a login cannot be told from a host with a path, both go,
-/// so that a log never names another host than the one that is used.
+/// Redacts a text for the request and command logs. If it contains a URL, even a mistyped one,
+/// `***` replaces the credentials and the query. If credentials cannot be told apart from a host
+/// with a path, both are replaced, so that the log never names the wrong host.
 #[must_use]
 pub fn without_secrets(text: &str) -> String {
     let Some((_, rest)) = text.split_once(":/") else { return text.to_owned() };

@@ -1,4 +1,4 @@
-//! Instances, and what a node is told of them.
+//! Instances, and the guest specifications that nodes run them from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::names::InstanceName;
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
 
-/// What the administrator wants (row O116).
+/// The state that the administrator has requested for an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -25,7 +25,7 @@ pub enum AdminState {
 }
 
 impl AdminState {
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ impl AdminState {
 pub struct OpenMigration {
     /// The epoch of the guest on the target. No other start may use it.
     pub epoch: RunEpoch,
-    /// The node that was to take the guest.
+    /// The target node of the migration.
     pub target: NodeUuid,
 }
 
@@ -53,65 +53,62 @@ pub struct Instance {
     /// Never changes.
     pub uuid: InstanceUuid,
     pub name: InstanceName,
-    /// The node it runs on.
+    /// The node that the instance runs on.
     pub primary: NodeUuid,
-    /// The node with the secondary replicas of its disks, where they are mirrored.
+    /// The node with the secondary replicas, if the disks are mirrored.
     pub secondary: Option<NodeUuid>,
-    /// What runs it, and how that differs from the cluster's defaults.
+    /// The hypervisor, and the parameters that differ from the cluster's defaults.
     pub hvparams: HvOverrides,
-    /// How its resources differ from the cluster's defaults.
+    /// The backend parameters that differ from the cluster's defaults.
     pub beparams: BackendOverrides,
-    /// Name of its OS; empty if none was installed by us.
+    /// The name of the OS; empty if Gantry did not install one.
     pub os: String,
-    /// Parameters of its OS.
+    /// The public OS parameters.
     pub osparams: BTreeMap<String, String>,
-    /// Those of its OS that nobody is shown.
+    /// The OS parameters whose values are never shown.
     pub osparams_private: PrivateParams,
-    /// How its disks are stored.
     pub disk_template: DiskTemplate,
-    /// Its disks, in order.
+    /// In the order in which the guest sees them.
     pub disks: Vec<Disk>,
-    /// The snapshots of its disks, oldest first.
+    /// The user snapshots of the disks, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
-    /// Its interfaces, in order.
+    /// In the order in which the guest sees them.
     pub nics: Vec<Nic>,
-    /// What the administrator wants.
     pub admin_state: AdminState,
-    /// How often it has been started or given to another node. A guest of an older epoch must not
-    /// run.
+    /// Increases whenever the instance is started or moved to another node. A guest with an older
+    /// epoch must not run.
     pub run_epoch: RunEpoch,
-    /// The last migration, if it did not finish. Cleared when its epoch or a higher one comes into
-    /// force.
+    /// The last migration, if it did not finish. Cleared when `run_epoch` reaches its epoch.
     pub open_migration: Option<OpenMigration>,
-    /// Nodes that may still run a guest of it: former ones that did not answer when it was moved
-    /// away, and after a recovery all others, because the last moves may be missing in the state.
+    /// Nodes that may still run a guest of this instance: former primary nodes that did not respond
+    /// during a failover and, after a recovery, all other nodes, because the state may lack the
+    /// latest moves.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstopped: BTreeSet<NodeUuid>,
-    /// When it was made.
+    /// The creation time.
     pub ctime: Timestamp,
-    /// When it changed last.
+    /// The time of the last modification.
     pub mtime: Timestamp,
     pub serial: Serial,
     /// Tags, sorted.
     pub tags: Vec<String>,
-    /// TCP port of its display on its node, for life.
+    /// The TCP port of the display. It never changes.
     pub network_port: Option<u16>,
 }
 
 impl Instance {
-    /// What runs it.
     #[must_use]
     pub fn hypervisor(&self) -> HypervisorKind {
         self.hvparams.kind()
     }
 
-    /// The nodes with something of it, the primary first.
+    /// The primary node, then the secondary node if there is one.
     pub fn nodes(&self) -> impl Iterator<Item = NodeUuid> + use<> {
         std::iter::once(self.primary).chain(self.secondary)
     }
 
-    /// What `node` is told about a disk of this instance. During a growth it has the old size.
+    /// A disk of this instance as `node` sees it. During a growth, it has the old size.
     #[must_use]
     pub fn volume(&self, disk: &Disk, node: NodeUuid) -> Volume {
         let Disk { uuid, instance, index, mode, .. } = *disk;
@@ -125,29 +122,29 @@ impl Instance {
         Volume { uuid, instance, index, size, mode, replica, firmware: disk.firmware(), location }
     }
 
-    /// What `node` is told about all disks, in order.
+    /// All disks as `node` sees them, in order.
     #[must_use]
     pub fn volumes(&self, node: NodeUuid) -> Vec<Volume> {
         self.disks.iter().map(|disk| self.volume(disk, node)).collect()
     }
 
-    /// The addresses that it has in networks.
+    /// The instance's addresses in managed networks.
     pub fn addresses(&self) -> impl Iterator<Item = (NetworkUuid, Address)> {
         self.nics.iter().filter_map(|nic| Some((nic.network?, Address(nic.ip?))))
     }
 
-    /// The ports that it occupies: that of its display, and those of its disks.
+    /// The ports that the instance reserves for its display and its disks.
     pub fn ports(&self) -> impl Iterator<Item = u16> {
         self.network_port.into_iter().chain(self.disks.iter().flat_map(|it| it.location.ports()))
     }
 
-    /// The highest epoch that was ever given to a run of it.
+    /// The highest run epoch that was ever assigned, including that of an unfinished migration.
     #[must_use]
     pub fn last_epoch(&self) -> RunEpoch {
         self.open_migration.map_or(self.run_epoch, |open| open.epoch.max(self.run_epoch))
     }
 
-    /// As views get it: without the values that nobody is shown.
+    /// Returns a copy without private parameter values and disk secrets, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
         let mut shown = Self { osparams_private: self.osparams_private.redacted(), ..self.clone() };
@@ -156,44 +153,44 @@ impl Instance {
     }
 }
 
-/// All that a node needs to run a guest; complete, because a node keeps no configuration.
+/// Everything that a node needs to run a guest. Nodes store no cluster configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GuestSpec {
     pub instance: InstanceUuid,
     pub name: InstanceName,
-    /// Filled parameters.
+    /// The hypervisor parameters, with defaults filled in.
     pub hvparams: HvParams,
-    /// The memory of its machine, including `dimms`.
+    /// The total memory of the guest, including `dimms`.
     pub memory: MiB,
     pub vcpus: u32,
-    /// Its disks, in order.
+    /// In the order in which the guest sees them.
     pub disks: Vec<Volume>,
-    /// Its interfaces, in order.
+    /// In the order in which the guest sees them.
     pub nics: Vec<Nic>,
-    /// The start that this is.
+    /// The run epoch of this start.
     pub epoch: RunEpoch,
-    /// TCP port of its display.
+    /// The TCP port of the display.
     pub network_port: Option<u16>,
     /// Tags of the instance, for network scripts.
     pub tags: Vec<String>,
-    /// The cluster's pool of user ids, where it runs as one of them: ranges with both ends (H45).
+    /// The cluster's user id pool as inclusive ranges, if the guest runs as a pooled user.
     pub uid_pool: Vec<(u32, u32)>,
-    /// The variables of the networks that its interfaces belong to, for network scripts.
+    /// The variables of the networks that the NICs belong to, for network scripts.
     pub networks: BTreeMap<NetworkUuid, BTreeMap<String, String>>,
-    /// The places of disks and interfaces on their buses, by id. Empty until hotplug has changed
-    /// the guest: the order of the devices decides then.
+    /// The bus slots of disks and NICs, by id. Empty until hotplug has changed the guest; until
+    /// then, the order of the devices determines the slots.
     pub places: BTreeMap<Uuid, u32>,
     /// The parts of `memory` that hotplug has added, in order.
     pub dimms: Vec<MiB>,
-    /// The memory that it may use at first, if that is less than `memory`.
+    /// The initial balloon size, if it is less than `memory`.
     pub balloon: Option<MiB>,
-    /// Its processors, unless its parameters name a model: see [`Node::cpu_level`](super::Node).
+    /// The CPU level, unless the parameters name a model; see [`Node::cpu_level`](super::Node).
     pub cpu_level: u8,
-    /// If there is any, it gets a CD with cloud-init's seed.
+    /// If set, the guest gets a CD-ROM with cloud-init's seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloud_init: Option<Box<crate::config::cloud_init::CloudInit>>,
-    /// What it is told on its communication interface, if it has one.
+    /// What the metadata service returns, if the guest has a communication NIC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Box<crate::config::metadata::Metadata>>,
 }

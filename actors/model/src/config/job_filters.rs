@@ -1,6 +1,4 @@
-//! Job filters: rules that hold back, reject or slow down queued jobs (rows Q44 to Q47).
-//!
-//! Deliberately absent: applying them, which the scheduler does.
+//! Job filters: rules that pause, reject or rate-limit queued jobs. The scheduler applies them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,11 +10,11 @@ use crate::query::Filter;
 use crate::reasons::Reason;
 use crate::text::as_text;
 
-/// Most filters. Each is tried on every new job; sites have a handful.
+/// Maximum number of filters. Each is evaluated for every new job; sites have a handful.
 pub const FILTERS_MAX: usize = 256;
 
-/// Longest JSON text of the predicates of one filter. Lower refuses long lists of opcodes; higher
-/// slows down every submission.
+/// Maximum length of one filter's predicates as JSON. A lower value rejects long lists of opcodes;
+/// a higher one slows down every submission.
 const PREDICATES_BYTES_MAX: usize = 8_192;
 
 /// One rule. Rules are tried in the order of priority, watermark and id.
@@ -26,16 +24,16 @@ pub struct JobFilter {
     pub uuid: FilterUuid,
     /// Lower numbers are tried first.
     pub priority: u32,
-    /// The number of the last job when the rule was stored.
+    /// The id of the latest job when the rule was stored.
     pub watermark: JobId,
-    /// The rule applies to jobs that match all of them.
+    /// The rule applies to jobs that match all predicates.
     pub predicates: Predicates,
     pub action: FilterAction,
-    /// Who made it, and why.
+    /// The reason trail of the rule.
     pub reason: Vec<Reason>,
 }
 
-/// What a predicate looks at (Q45).
+/// The part of a job that a predicate tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
@@ -51,7 +49,7 @@ pub enum Subject {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Predicates(pub Vec<(Subject, Filter)>);
 
-/// Text that is not a part of a job filter.
+/// Why the predicates or the action of a job filter cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobFilterError {
     #[error("predicates must be a JSON list of [\"jobid\"|\"opcode\"|\"reason\", FILTER]: {0}")]
@@ -98,7 +96,7 @@ impl fmt::Display for Predicates {
     }
 }
 
-/// What happens to a job that matches a rule (Q46).
+/// What happens to a job that matches a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FilterAction {
     /// It runs; later rules are not tried.

@@ -1,7 +1,7 @@
-//! The address at which clients reach the master, whoever that is (rows C6, C26, P63).
+//! The configuration of the master IP, the floating address at which clients reach the master.
 //!
-//! Owns what can be set of it and what nodes are told of it. Who has it when is decided by the
-//! leader (`master/src/duties/master_ip.rs`), how a machine gets it is the node's business.
+//! The master decides which node has it (`master/src/reconcilers/master_ip.rs`), and the node agent
+//! sets it up.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -12,31 +12,31 @@ use super::ClusterSettings;
 use crate::ids::ReignId;
 use crate::params::is_interface;
 
-/// What is set of the address, all of it.
+/// All settings of the master IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MasterIpSettings {
-    /// The address; nothing where the cluster has none.
+    /// `None` if the cluster has no master IP.
     pub ip: Option<IpAddr>,
-    /// The interface that has it; nothing for the one through which the address is reached.
+    /// The network interface; `None` means the one through which the address is routed.
     pub netdev: Option<String>,
-    /// Length of its prefix; nothing for that of a single address.
+    /// The prefix length; `None` means a single address (/32 or /128).
     pub netmask: Option<u8>,
-    /// Whether a script of the operator sets it up.
+    /// Whether the operator's script sets up the address.
     pub use_external_script: bool,
-    /// The reign in which somebody has taken it down (C30). The next one has it again.
+    /// The master term in which the address was deactivated. It is active again in the next term.
     pub off_in: Option<ReignId>,
 }
 
-/// The address as a node is told of it.
+/// The master IP as it is sent to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MasterIp {
     pub ip: IpAddr,
-    /// Length of its prefix.
+    /// The prefix length.
     pub netmask: u8,
-    /// The interface; nothing for the one through which the address is reached.
+    /// The network interface; `None` means the one through which the address is routed.
     pub netdev: Option<String>,
-    /// Whether a script of the operator sets it up.
+    /// Whether the operator's script sets up the address.
     pub use_external_script: bool,
 }
 
@@ -48,31 +48,31 @@ impl MasterIp {
     }
 }
 
-/// Why the address cannot be set so.
+/// Why the master IP settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MasterIpError {
-    /// It is not that of one machine on a network.
+    /// The address is unspecified, loopback, multicast or broadcast.
     #[error("{0} cannot be the master IP: it does not identify a single machine")]
     Ip(IpAddr),
-    /// In Ganeti's words.
+    /// The prefix length is out of range. The message is the same as in Ganeti.
     #[error("CIDR netmask ({0}) not valid")]
     Netmask(u8),
-    /// No interface is called so.
+    /// The interface name is invalid.
     #[error("master_netdev: {0:?} is not the name of a network interface")]
     Netdev(String),
 }
 
-/// Bits of an address of this version.
+/// The length of an address of this IP version, in bits.
 fn bits(version: u8) -> u8 {
     if version == 6 { 128 } else { 32 }
 }
 
 impl MasterIpSettings {
-    /// Whether it can be like this. `version` is that of the nodes' addresses, for a cluster that
-    /// has no address of the master yet.
+    /// Validates the settings. `version` is the IP version of the nodes' addresses, which applies
+    /// while there is no master IP.
     ///
     /// # Errors
-    /// When a value is none, or they do not go together.
+    /// A [`MasterIpError`] for the first invalid value.
     pub fn check(&self, version: u8) -> Result<(), MasterIpError> {
         let version = self.ip.map_or(version, |ip| if ip.is_ipv6() { 6 } else { 4 });
         if let Some(ip) = self.ip.filter(|ip| !is_of_one_machine(ip)) {
@@ -94,7 +94,7 @@ fn is_of_one_machine(ip: &IpAddr) -> bool {
 }
 
 impl ClusterSettings {
-    /// What is set of the address of the master.
+    /// Collects the master IP settings.
     #[must_use]
     pub fn of_master_ip(&self) -> MasterIpSettings {
         MasterIpSettings {
@@ -106,7 +106,7 @@ impl ClusterSettings {
         }
     }
 
-    /// Sets it.
+    /// Replaces all master IP settings.
     pub fn set_master_ip(&mut self, settings: &MasterIpSettings) {
         self.master_ip = settings.ip;
         self.master_netdev.clone_from(&settings.netdev);
@@ -115,8 +115,8 @@ impl ClusterSettings {
         self.master_ip_off_in = settings.off_in;
     }
 
-    /// The address that the master of a reign is to have; nothing where there is none, or somebody
-    /// has taken it down.
+    /// The address that the master should have in this master term. `None` if there is none or it
+    /// has been deactivated.
     #[must_use]
     pub fn wanted_master_ip(&self, reign: ReignId) -> Option<MasterIp> {
         let ip = self.master_ip.filter(|_| self.master_ip_off_in != Some(reign))?;
@@ -127,19 +127,19 @@ impl ClusterSettings {
     }
 }
 
-/// Another address of the master, or that there is to be none: as text an address, or `none`.
+/// A new value for the master IP. As text, it is an address or `none`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 #[cfg_attr(feature = "schema", schemars(with = "String"))]
 pub enum MasterIpChoice {
-    /// None.
+    /// The cluster has no master IP.
     Nothing,
-    /// This one.
+    /// The cluster uses this address.
     Ip(IpAddr),
 }
 
-/// A text is neither an address nor `none`.
+/// Text that is neither an IP address nor `none`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither an IP address nor none")]
 pub struct NoMasterIp(String);
@@ -172,7 +172,7 @@ impl From<MasterIpChoice> for String {
 }
 
 impl MasterIpChoice {
-    /// The address, if there is to be one.
+    /// The address, unless the master IP is disabled.
     #[must_use]
     pub fn ip(self) -> Option<IpAddr> {
         match self {

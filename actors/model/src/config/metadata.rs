@@ -1,4 +1,4 @@
-//! What the metadata service tells a guest, and the interface on which it does (X210, P58).
+//! The data that the metadata service returns to a guest, and the communication NIC that it uses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -18,16 +18,16 @@ pub const NIC_PREFIX: &str = "ganeti:communication:";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Metadata {
-    /// With its variant; may be empty.
+    /// The OS name with its variant; may be empty.
     pub os: String,
-    /// Its parameters, including the cluster's defaults.
+    /// The public OS parameters, including the cluster's defaults.
     pub public: BTreeMap<String, String>,
-    /// The same of those that nobody else is shown.
+    /// The private OS parameters, including the cluster's defaults.
     pub private: PrivateParams,
 }
 
 impl Nic {
-    /// Whether it leads to the metadata service.
+    /// Whether this is the communication NIC, which leads to the metadata service.
     #[must_use]
     pub fn is_for_communication(&self) -> bool {
         self.name.as_ref().is_some_and(|name| name.starts_with(NIC_PREFIX))

@@ -1,4 +1,4 @@
-//! The objects of the configuration.
+//! The objects of the cluster configuration.
 
 mod addresses;
 pub mod backups;

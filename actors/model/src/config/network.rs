@@ -1,7 +1,7 @@
-//! Networks: subnets from which interfaces get their addresses (rows S122 to S126, P70 to P73).
+//! Networks: subnets from which NICs get their addresses.
 //!
-//! Deliberately absent: which addresses instances use (the state has an index of them), and how a
-//! network is reached on a node (each node group has its own connection).
+//! The state has an index of the addresses that instances use. Each node group stores how its nodes
+//! connect to a network.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,8 +15,8 @@ use crate::names::NetworkName;
 use crate::text::as_text;
 use crate::units::Timestamp;
 
-/// Most ranges in the pools or in the reservations of a network. Lower refuses networks with many
-/// scattered reservations; higher makes every change of one a large log entry.
+/// Maximum number of ranges in the pools, and in the reservations, of a network. A lower limit
+/// rejects many scattered reservations; a higher one makes each change a large log entry.
 pub const RANGES_MAX: usize = 4_096;
 
 /// A network as configured.
@@ -71,7 +71,7 @@ impl Network {
         self.subnet.or(self.subnet6)
     }
 
-    /// Whether the addresses are in one of its subnets.
+    /// Whether the range lies within one of the network's subnets.
     #[must_use]
     pub fn covers(&self, range: impl Into<AddressRange>) -> bool {
         let range = range.into();
@@ -89,7 +89,7 @@ impl Network {
         all
     }
 
-    /// What `ip=pool` chooses from, including addresses that instances use.
+    /// The addresses that `ip=pool` chooses from, including those already used by instances.
     #[must_use]
     pub fn allocatable(&self) -> AddressSet {
         let mut all = self.pools.clone();
@@ -100,10 +100,10 @@ impl Network {
         all
     }
 
-    /// Checks that its values fit together.
+    /// Checks that the subnets, gateways, pools and reservations are consistent.
     ///
     /// # Errors
-    /// Names the first field that does not.
+    /// A [`NetworkError`] for the first invalid field.
     pub fn check(&self) -> Result<(), NetworkError> {
         self.main_subnet().ok_or(NetworkError::NoSubnet)?;
         let fits = |net: &Subnet| net.is_ipv4() && (8..=30).contains(&net.prefix_len());
@@ -131,7 +131,7 @@ impl Network {
         Ok(())
     }
 
-    /// The variables for hooks and interface scripts (X110, X207). Unset values are left out.
+    /// The environment variables for hooks and interface scripts. Unset values are left out.
     #[must_use]
     pub fn variables(&self) -> BTreeMap<String, String> {
         let all = [
@@ -150,7 +150,7 @@ impl Network {
     }
 }
 
-/// The first three bytes of generated MAC addresses (P55).
+/// The first three bytes of generated MAC addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MacPrefix([u8; 3]);
 
@@ -163,7 +163,7 @@ impl FromStr for MacPrefix {
             u8::from_str_radix(part, 16).ok().filter(|_| is_hex)
         };
         match text.split(':').map(byte).collect::<Option<Vec<u8>>>().as_deref() {
-            // An odd first byte is that of a multicast address.
+            // An odd first byte marks a multicast address.
             Some(&[a, b, c]) if a % 2 == 0 => Ok(Self([a, b, c])),
             _ => Err(AddressError::new(
                 text,

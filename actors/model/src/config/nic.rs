@@ -1,5 +1,4 @@
-//! Network interfaces of guests, and the parameters that a cluster gives those without their own
-//! (P11, P17).
+//! Network interfaces (NICs) of guests, and the cluster's default NIC parameters.
 
 use std::net::IpAddr;
 
@@ -8,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{NetworkUuid, NicUuid};
 use crate::params::is_interface;
 
-/// Most interfaces of an instance. Ganeti has the same limit (H146), and fields such as `nic.mac/7`
-/// rely on it.
+/// Maximum number of NICs of an instance, as in Ganeti. Fields such as `nic.mac/7` rely on it.
 pub const NICS_MAX: usize = 8;
 
-/// Highest VLAN (IEEE 802.1Q; 0 and 4095 are reserved).
+/// Highest VLAN ID (IEEE 802.1Q; 0 and 4095 are reserved).
 pub const VLAN_MAX: u16 = 4_094;
 
 /// How a node connects an interface.
@@ -22,20 +20,19 @@ pub const VLAN_MAX: u16 = 4_094;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum NicMode {
-    /// On a bridge, the link.
+    /// Attached to the bridge that `link` names.
     #[default]
     Bridged,
-    /// By a route to its address, in the table that is the link.
+    /// Reached by a route to the NIC's address, in the routing table that `link` names.
     Routed,
-    /// On a virtual switch, the link.
+    /// Attached to the Open vSwitch bridge that `link` names.
     Openvswitch,
 }
 
 impl NicMode {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Bridged, Self::Routed, Self::Openvswitch];
 
-    /// Ganeti's word.
+    /// The name of the mode in Ganeti.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -45,7 +42,7 @@ impl NicMode {
         }
     }
 
-    /// From Ganeti's word.
+    /// Parses a name that [`Self::as_str`] returns.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.as_str() == word)
@@ -58,37 +55,34 @@ impl std::fmt::Display for NicMode {
     }
 }
 
-/// Why an interface cannot be as it is asked for.
+/// Why the requested NIC settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NicError {
-    /// A mode of bridges and switches without one.
+    /// A bridged or Open vSwitch NIC has an empty link.
     #[error("mode {0} needs a link")]
     NoLink(NicMode),
-    /// Nothing to route to.
+    /// A routed NIC has no IP address.
     #[error("Routed nic mode requires an ip address")]
     NoAddress,
-    /// Not a name of anything on a node.
+    /// The link is not a valid interface or routing table name.
     #[error("link {0:?} is not the name of an interface or table of at most 15 characters")]
     BadLink(String),
-    /// Not a VLAN.
     #[error("Specified VLAN parameter is invalid : {0:?} is not N, .N, :A:B or .N:A of 1 to 4094")]
     BadVlan(String),
-    /// A route has no tag.
+    /// Routes cannot carry a VLAN tag.
     #[error("vlan cannot be used with mode routed")]
     RoutedVlan,
-    /// Not an address of an interface.
     #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
 }
 
-/// Parameters of interfaces that have none of their own.
+/// A complete set of NIC parameters: the defaults, or the effective values of one NIC.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NicParams {
-    /// How nodes connect them.
     pub mode: NicMode,
     pub link: String,
-    /// In which VLAN; may be empty.
+    /// In the syntax of [`Vlans`]; may be empty.
     pub vlan: String,
 }
 
@@ -99,10 +93,11 @@ impl Default for NicParams {
 }
 
 impl NicParams {
-    /// Whether an interface with this address could have them.
+    /// Checks the parameters. `is_nic` is true for an actual NIC with the address `ip`, and false
+    /// for defaults, which need no address.
     ///
     /// # Errors
-    /// Says which of them does not fit.
+    /// `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `RoutedVlan`.
     pub fn check(&self, ip: Option<IpAddr>, of_interface: bool) -> Result<(), NicError> {
         match self.mode {
             NicMode::Bridged | NicMode::Openvswitch if self.link.is_empty() => {
@@ -121,7 +116,7 @@ impl NicParams {
     }
 }
 
-/// What the parameter `vlan` means: `N` or `.N` is an access port, `:A:B` a trunk, `.N:A` both.
+/// The parsed `vlan` parameter: `N` or `.N` is an access port, `:A:B` a trunk, `.N:A` both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vlans {
     /// The VLAN of the frames that the guest sends and gets without a tag.
@@ -131,7 +126,7 @@ pub struct Vlans {
 }
 
 impl Vlans {
-    /// The ids of all of them.
+    /// All VLAN IDs, untagged and tagged.
     pub fn all(&self) -> impl Iterator<Item = u16> {
         self.untagged.iter().chain(&self.tagged).copied()
     }
@@ -166,11 +161,10 @@ impl std::str::FromStr for Vlans {
     }
 }
 
-/// In what one interface differs.
+/// The parameters in which one NIC differs from the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NicOverrides {
-    /// How its node connects it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<NicMode>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -180,10 +174,10 @@ pub struct NicOverrides {
 }
 
 impl NicOverrides {
-    /// The cluster's with these.
+    /// Returns `defaults` with these overrides applied.
     #[must_use]
     pub fn over(&self, defaults: &NicParams) -> NicParams {
-        // The name of a bridge is no routing table.
+        // A routed NIC must not inherit a bridge name as its routing table.
         let routed = NicParams { mode: NicMode::Routed, link: String::new(), vlan: String::new() };
         let becomes_routed = self.mode == Some(NicMode::Routed) && defaults.mode != NicMode::Routed;
         let defaults = if becomes_routed { &routed } else { defaults };
@@ -202,22 +196,22 @@ pub struct Nic {
     pub uuid: NicUuid,
     /// Six bytes in hexadecimal with colons.
     pub mac: String,
-    /// Its address, where it is known.
+    /// The IP address, if known.
     pub ip: Option<IpAddr>,
     /// A name given by the user.
     pub name: Option<String>,
-    /// The network that it belongs to. Its parameters then come from the group's connection.
+    /// The NIC's network. If set, the parameters come from the node group's connection to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkUuid>,
-    /// Its own parameters. In a [`GuestSpec`](super::GuestSpec) all are set; an interface without a
-    /// mode there is connected to nothing.
+    /// The NIC's own parameters. In a [`GuestSpec`](super::GuestSpec) they are all filled in, and a
+    /// NIC without a mode is not connected.
     pub nicparams: NicOverrides,
 }
 
-/// A MAC address as it is kept: lower case, of one interface.
+/// Parses a unicast MAC address and returns it in the stored, lower-case form.
 ///
 /// # Errors
-/// When the text is none, or one of a group.
+/// [`NicError::BadMac`] if the text is malformed or a multicast address.
 pub fn parse_mac(text: &str) -> Result<String, NicError> {
     let refuse = || NicError::BadMac(text.to_owned());
     let bytes: Vec<&str> = text.split(':').collect();
@@ -226,7 +220,7 @@ pub fn parse_mac(text: &str) -> Result<String, NicError> {
         return Err(refuse());
     }
     match u8::from_str_radix(bytes[0], 16) {
-        // The lowest bit of the first byte says that it is the address of a group.
+        // The lowest bit of the first byte marks a multicast address.
         Ok(first) if first & 1 == 0 => Ok(text.to_ascii_lowercase()),
         _ => Err(refuse()),
     }

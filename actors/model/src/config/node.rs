@@ -1,4 +1,4 @@
-//! Nodes.
+//! The configuration of a node, and the options with which a node joins.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,9 +21,9 @@ pub struct Node {
     /// Where its daemon listens, `host:port`.
     pub address: String,
     pub group: GroupUuid,
-    /// Holds, or may be asked to hold, the log.
+    /// Is, or may be made, a Raft member.
     pub master_candidate: bool,
-    /// Not to be talked to.
+    /// The master does not contact the node.
     pub offline: bool,
     /// Gets no new instances.
     pub drained: bool,
@@ -38,29 +38,29 @@ pub struct Node {
     pub serial: Serial,
     /// Tags, sorted.
     pub tags: Vec<String>,
-    /// Address to replicate disks over, where it is another one.
+    /// Address for disk replication, if it differs from the primary address.
     pub secondary_ip: Option<IpAddr>,
-    /// Its parameters, where they differ from the cluster's.
+    /// The parameters that override the cluster's.
     pub ndparams: NodeOverrides,
-    /// What hypervisors have of it, by hypervisor. Stored only, as in Ganeti.
+    /// Hypervisor state, by hypervisor. Only stored, as in Ganeti.
     pub hv_state: States,
-    /// What storages have of it, by type and name. Stored only, as in Ganeti.
+    /// Storage state, by storage type and name. Only stored, as in Ganeti.
     pub disk_state: States,
-    /// Votes for a master without ever being one; see [`Node::is_witness`].
+    /// Votes in elections but never serves as master; see [`Node::is_witness`].
     pub witness: bool,
-    /// Whether it has power, as far as the cluster has switched it (P38).
+    /// The power state that the cluster last set.
     pub powered: bool,
-    /// The level of the x86-64 psABI that its processors had when it was last added, from 1 to 4;
-    /// 0 for other processors.
+    /// The x86-64 psABI level (1 to 4) of the CPUs when the node was last added; 0 for other
+    /// architectures.
     pub cpu_level: u8,
 }
 
 impl Node {
-    /// The tag of a node on which `gnt-cluster maintain` is working. Draining it instead would end
-    /// its time as a master candidate, and so replace the cluster key.
+    /// The tag of a node on which `gnt-cluster maintain` is working. Draining the node instead
+    /// would demote it from master candidate, which replaces the cluster key.
     pub const IN_MAINTENANCE: &str = "gantry:maintain:out";
 
-    /// Whether nothing may choose it for an instance: it is drained or in maintenance.
+    /// Whether the node accepts no new instances because it is drained or in maintenance.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.drained || self.is_in_maintenance()
@@ -72,7 +72,7 @@ impl Node {
         self.tags.iter().any(|tag| tag == Self::IN_MAINTENANCE)
     }
 
-    /// A new node: able to do everything, and neither a candidate nor out of use.
+    /// Creates a regular node that is master capable and VM capable.
     #[must_use]
     pub fn new(
         uuid: NodeUuid,
@@ -105,13 +105,13 @@ impl Node {
         }
     }
 
-    /// The host at which its daemon listens: Ganeti's primary address, which has no port.
+    /// The host part of the daemon's address. This is Ganeti's primary address.
     #[must_use]
     pub fn host(&self) -> &str {
         host_of(&self.address)
     }
 
-    /// The address to replicate disks over; nothing where it is that of the daemon.
+    /// The address for disk replication, or `None` if it is unset or equals the primary address.
     #[must_use]
     pub fn own_secondary_ip(&self) -> Option<IpAddr> {
         let primary = self.host().parse().ok();
@@ -126,26 +126,26 @@ pub fn host_of(address: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// What a node is to be like that has not joined yet: whoever adds it says so, and its token keeps
-/// it (C106).
+/// Settings for a node that has not joined yet. The operator chooses them when adding the node, and
+/// they are stored with the join token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeTerms {
-    /// Its group; nothing is the cluster's only one.
+    /// `None` selects the cluster's only group.
     pub group: Option<GroupUuid>,
     /// Whether it may become a candidate.
     pub master_capable: bool,
     /// Whether it may run instances.
     pub vm_capable: bool,
-    /// Address to replicate disks over, where it is another one.
+    /// Address for disk replication, if it differs from the primary address.
     pub secondary_ip: Option<IpAddr>,
-    /// Its parameters, where they differ from the cluster's.
+    /// The parameters that override the cluster's.
     pub ndparams: NodeOverrides,
-    /// What hypervisors have of it, by hypervisor.
+    /// Hypervisor state, by hypervisor.
     pub hv_state: States,
-    /// What storages have of it, by type and name.
+    /// Storage state, by storage type and name.
     pub disk_state: States,
-    /// Whether it votes without ever being the master.
+    /// Whether the node votes in elections but never serves as master.
     pub witness: bool,
 }
 
@@ -164,16 +164,15 @@ impl Default for NodeTerms {
     }
 }
 
-/// Why nothing can be like that.
+/// Why the settings of a node are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeTermsError {
-    /// DRBD of Ganeti speaks IPv4 only.
+    /// As in Ganeti, DRBD replicates over IPv4 only.
     #[error("Secondary IP ({0}) needs to be a valid IPv4 address")]
     SecondaryIp(IpAddr),
-    /// No such parameter, or not of one node.
+    /// The parameter is unknown, or cannot be set on a single node.
     #[error("{0:?} is not a node parameter")]
     Parameter(String),
-    /// Not a value of that parameter.
     #[error("node parameter {name}: {value:?} is not {expected}")]
     Value {
         name: String,
@@ -181,19 +180,18 @@ pub enum NodeTermsError {
         value: String,
         expected: &'static str,
     },
-    /// No such number.
+    /// An unknown key in `hv_state` or `disk_state`.
     #[error("{0:?} is not a hypervisor or disk state parameter")]
     State(String),
-    /// One or the other.
     #[error("a witness is never the master: it cannot be master capable (--master-capable=no)")]
     CapableWitness,
 }
 
 impl NodeTerms {
-    /// Whether all that was said has a meaning, in the form in which it is stored.
+    /// Validates the options.
     ///
     /// # Errors
-    /// When something has none.
+    /// A [`NodeTermsError`] for the first invalid option.
     pub fn check(&self) -> Result<(), NodeTermsError> {
         if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
             return Err(NodeTermsError::SecondaryIp(address));
@@ -207,7 +205,7 @@ impl NodeTerms {
     }
 }
 
-/// Returns the parameters of a single node after `changes`, which are text by name.
+/// Applies `changes` (values as text, by parameter name) to the parameters of a single node.
 ///
 /// # Errors
 /// [`NodeTermsError::Parameter`] if a single node cannot have one of them, and
@@ -231,10 +229,10 @@ pub fn change_own_parameters(
     Ok(new)
 }
 
-/// Whether these are numbers that hypervisors and storages have of a node.
+/// Checks the keys of `hv_state` and `disk_state`.
 ///
 /// # Errors
-/// When one is not.
+/// [`NodeTermsError::State`] for the first unknown key.
 pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTermsError> {
     let of = |states: &States, known: &[&str]| {
         let mut names = states.values().flat_map(BTreeMap::keys);
@@ -247,7 +245,7 @@ pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTe
     }
 }
 
-/// Numbers by name, by what has them: a hypervisor, or a type and name of storage.
+/// Named numbers for each hypervisor, or for each storage type and name.
 pub type States = BTreeMap<String, BTreeMap<String, u64>>;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What changes of a node (row O27), and its role.
+//! Node roles, and changes to a node's configuration.
 
 use std::net::IpAddr;
 
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 use super::NodeOverrides;
 use super::node::{Node, States};
 
-/// What a node is for in the cluster: at most one of its three flags is set (P30).
+/// The role of a node. At most one of the node's three role flags is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRole {
-    /// Holds the log; may become the master.
+    /// A Raft member that may become the master.
     Candidate,
     /// Gets no new instances.
     Drained,
-    /// Is not talked to.
+    /// Not contacted by the master.
     Offline,
     /// None of these.
     Regular,
 }
 
 impl NodeRole {
-    /// Name and value of its flags, in the order in which Ganeti lists them.
+    /// The names and values of the role flags, in Ganeti's order.
     #[must_use]
     pub fn flags(self) -> [(&'static str, bool); 3] {
         [
@@ -34,7 +34,7 @@ impl NodeRole {
     }
 }
 
-/// What changes of a node; what is not said stays as it is.
+/// A change to a node. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeChange {
@@ -45,15 +45,15 @@ pub struct NodeChange {
     pub vm_capable: Option<bool>,
     /// Where its daemon listens, `host:port`: a node that is added again may have moved.
     pub address: Option<String>,
-    /// Address to replicate disks over; that of its daemon is no second one.
+    /// Address for disk replication. The primary address means that there is no separate one.
     pub secondary_ip: Option<IpAddr>,
-    /// All its own parameters.
+    /// Replaces all of the node's own parameters.
     pub ndparams: Option<NodeOverrides>,
-    /// All that hypervisors have of it.
+    /// Replaces the whole hypervisor state.
     pub hv_state: Option<States>,
-    /// All that storages have of it.
+    /// Replaces the whole storage state.
     pub disk_state: Option<States>,
-    /// Whether it votes without ever being the master.
+    /// Whether the node votes in elections but never serves as master.
     pub witness: Option<bool>,
     /// Whether it has power.
     pub powered: Option<bool>,
@@ -62,25 +62,25 @@ pub struct NodeChange {
 }
 
 impl NodeChange {
-    /// Another role and nothing else.
+    /// Changes only the role.
     #[must_use]
     pub fn role(role: NodeRole) -> Self {
         Self { role: Some(role), ..Self::default() }
     }
 
-    /// Whether it votes without ever being the master, and nothing else.
+    /// Changes only the witness flag.
     #[must_use]
     pub fn witness(witness: bool) -> Self {
         Self { witness: Some(witness), ..Self::default() }
     }
 
-    /// It has power or not, and nothing else changes.
+    /// Changes only the recorded power state.
     #[must_use]
     pub fn powered(powered: bool) -> Self {
         Self { powered: Some(powered), ..Self::default() }
     }
 
-    /// Changes a node.
+    /// Applies the change to `node`.
     pub fn make(&self, node: &mut Node) {
         let set = |flag: &mut bool, value: Option<bool>| *flag = value.unwrap_or(*flag);
         set(&mut node.master_capable, self.master_capable);
@@ -110,7 +110,6 @@ impl NodeChange {
 }
 
 impl Node {
-    /// Its role.
     #[must_use]
     pub fn role(&self) -> NodeRole {
         match self {
@@ -128,20 +127,20 @@ impl Node {
         self.offline = offline;
     }
 
-    /// Whether it is a witness that is in use: it holds the log and votes, so that two candidates
-    /// can go on without each other, and hands over at once if it is elected (design.md 8).
+    /// Whether the node is an active witness: a voting Raft member that lets either of two
+    /// candidates continue alone, and hands over at once if it is elected (design.md 8).
     #[must_use]
     pub fn is_witness(&self) -> bool {
         self.witness && self.role() == NodeRole::Regular
     }
 
-    /// Whether it is to hold the log: as a candidate, or as a witness.
+    /// Whether the node should be a Raft member, as a candidate or as a witness.
     #[must_use]
     pub fn is_to_hold_log(&self) -> bool {
         self.role() == NodeRole::Candidate || self.is_witness()
     }
 
-    /// Whether it may be a candidate now (P31).
+    /// Whether the node is currently eligible as a master candidate.
     #[must_use]
     pub fn may_be_candidate(&self) -> bool {
         self.master_capable && !self.offline && !self.drained

@@ -1,4 +1,4 @@
-//! OS definitions: directories of scripts that install guests (X70 to X79).
+//! OS definitions: directories of scripts that install guests. See ganeti-os-interface(7).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::images::{IMAGE_OS, image_of};
 use crate::params::{HvOverrides, HypervisorDefaults};
 
-/// The versions of Ganeti's OS interface that Gantry speaks, lowest first.
+/// The versions of Ganeti's OS interface that Gantry supports, lowest first.
 pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
 
 /// The first version with variants.
@@ -24,7 +24,7 @@ pub struct OsDefinition {
     pub name: String,
     /// Its absolute path.
     pub path: String,
-    /// Why it cannot be used, for people.
+    /// A human-readable reason why the definition cannot be used.
     pub problem: Option<String>,
     /// All versions that it declares.
     pub api_versions: Vec<u32>,
@@ -37,7 +37,7 @@ pub struct OsDefinition {
 }
 
 impl OsDefinition {
-    /// The highest version that both sides speak; 0 if there is none.
+    /// The highest version that both Gantry and the definition support; 0 if there is none.
     #[must_use]
     pub fn api_version(&self) -> u32 {
         API_VERSIONS.into_iter().rfind(|it| self.api_versions.contains(it)).unwrap_or_default()
@@ -63,11 +63,11 @@ pub enum OsError {
     },
 }
 
-/// The definition that a node uses for `os`, which may have a variant. `all` is in the order of
-/// the search path. Names are only compared, so none can lead out of that path.
+/// Finds the definition that a node uses for `os`, which may have a variant. `definitions` is in
+/// search path order. The name is only compared, never used as a path, so it cannot escape.
 ///
 /// # Errors
-/// When there is no definition of that name, or the first one is invalid.
+/// [`OsError::NotFound`], or [`OsError::Invalid`] if the first match is invalid.
 pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
     let name = split_variant(os).0;
     let Some(found) = all.iter().find(|it| it.name == name) else {
@@ -79,7 +79,7 @@ pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition,
     }
 }
 
-/// The variable in which scripts find a parameter.
+/// The environment variable that passes an OS parameter to the scripts.
 #[must_use]
 pub fn variable_of(parameter: &str) -> String {
     format!("OSP_{}", parameter.to_uppercase().replace('-', "_"))
@@ -116,17 +116,17 @@ impl OsScript {
     }
 }
 
-/// What the cluster says about operating systems. A name may have a variant.
+/// Cluster-wide settings for operating systems. An OS name may include a variant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OsSettings {
-    /// Those that `gnt-os list` leaves out (P51).
+    /// Operating systems that `gnt-os list` leaves out.
     pub hidden: Vec<String>,
-    /// Those that new instances must not have (P51).
+    /// Operating systems that new instances must not use.
     pub blacklisted: Vec<String>,
-    /// Defaults of their parameters.
+    /// Default OS parameters, by OS.
     pub parameters: BTreeMap<String, BTreeMap<String, String>>,
-    /// Defaults of hypervisor parameters, at most one entry for each hypervisor.
+    /// Default hypervisor parameters by OS, with at most one entry for each hypervisor.
     pub hvparams: BTreeMap<String, Vec<HvOverrides>>,
 }
 
@@ -137,15 +137,16 @@ pub fn whole(os: &str) -> &str {
 }
 
 impl OsSettings {
-    /// The parameters of an instance: its own, over those of the variant, over those of the OS.
+    /// The effective OS parameters of an instance: `own` overrides the variant's defaults, which
+    /// override the OS's.
     #[must_use]
     pub fn filled(&self, os: &str, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let levels = [self.parameters.get(whole(os)), self.parameters.get(os), Some(own)];
         levels.into_iter().flatten().flat_map(Clone::clone).collect()
     }
 
-    /// The defaults of hypervisor parameters: those of the variant, over those of the OS, over the
-    /// cluster's.
+    /// The default hypervisor parameters for `os`: the variant's override the OS's, which override
+    /// the cluster's.
     #[must_use]
     pub fn hypervisor_defaults<'a>(
         &self,
@@ -175,13 +176,13 @@ impl OsSettings {
     }
 }
 
-/// What happens to an entry of a list.
+/// A change to an entry of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ListChange {
-    /// It is added, unless it is there.
+    /// Adds the entry unless it is already present.
     Add,
-    /// It is removed, if it is there.
+    /// Removes the entry if it is present.
     Remove,
 }

@@ -1,8 +1,7 @@
-//! The instance policy: what instances may be like (rows P1–P8).
+//! The instance policy: limits on the resources of instances.
 //!
-//! Owns the values, what makes them sensible together, and what of an instance they do not allow.
-//! Used by whoever makes a policy (`cluster init`) and by logical units that make instances.
-//! Deliberately absent: what the ratios mean; `gantry-placement` keeps to them.
+//! This module validates policies and checks instances against them. `gantry-placement` enforces
+//! the ratios.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +12,7 @@ use serde_json::{Value, json};
 use crate::config::DiskTemplate;
 use crate::config::disks::templates_in_ganeti;
 
-/// One number for each thing that a policy counts; sizes in MiB (P2).
+/// One value for each resource that a policy limits. Sizes are in MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -32,7 +31,7 @@ pub const SPEC_NAMES: [&str; 6] =
     ["cpu-count", "disk-count", "disk-size", "memory-size", "nic-count", "spindle-use"];
 
 impl InstanceSpec {
-    /// All with their names, in the order of [`SPEC_NAMES`].
+    /// All values with their names, in the order of [`SPEC_NAMES`].
     #[must_use]
     pub fn values(&self) -> [(&'static str, u64); 6] {
         let values = [
@@ -46,13 +45,13 @@ impl InstanceSpec {
         std::array::from_fn(|idx| (SPEC_NAMES[idx], values[idx]))
     }
 
-    /// The number of this name.
+    /// The value called `name`, which is one of [`SPEC_NAMES`].
     #[must_use]
     pub fn get(&self, name: &str) -> Option<u64> {
         self.values().into_iter().find_map(|(known, value)| (known == name).then_some(value))
     }
 
-    /// Sets the number of this name. Says whether there is one.
+    /// Sets the value called `name`. Returns false if the name is unknown.
     #[must_use]
     pub fn set(&mut self, name: &str, value: u64) -> bool {
         let field = match name {
@@ -69,13 +68,11 @@ impl InstanceSpec {
     }
 }
 
-/// A pair of bounds, both included.
+/// Inclusive lower and upper bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SpecBounds {
-    /// No less.
     pub min: InstanceSpec,
-    /// No more.
     pub max: InstanceSpec,
 }
 
@@ -95,7 +92,7 @@ impl Default for SpecBounds {
     }
 }
 
-/// Ganeti's smallest and its usual instance.
+/// Ganeti's default for both the minimum and the standard spec.
 const STANDARD: InstanceSpec = InstanceSpec {
     cpu_count: 1,
     disk_count: 1,
@@ -105,14 +102,13 @@ const STANDARD: InstanceSpec = InstanceSpec {
     spindle_use: 1,
 };
 
-/// A ratio in thousandths: configurations are compared and hashed, so they have no floats. Written
-/// as a number with decimals.
+/// A ratio in thousandths, serialized as a decimal number. It is not a float because configurations
+/// are compared and hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "f64", try_from = "f64")]
 pub struct Ratio(pub u64);
 
-/// Largest ratio that can be written. A node with a million virtual CPUs for each of its own is a
-/// slip of the finger.
+/// The largest accepted ratio. More than a million virtual CPUs per physical CPU must be a typo.
 const RATIO_MAX: f64 = 1e6;
 
 impl From<Ratio> for f64 {
@@ -151,7 +147,7 @@ impl schemars::JsonSchema for Ratio {
 }
 
 impl Ratio {
-    /// Reads a number such as `4` or `1.5`, of at most three decimals.
+    /// Parses a number with at most three decimals, such as `4` or `1.5`.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
@@ -176,49 +172,50 @@ impl fmt::Display for Ratio {
     }
 }
 
-/// What instances may be like.
+/// Limits on the resources of instances.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstancePolicy {
-    /// An instance is within at least one pair; at least one pair.
+    /// Never empty. An instance must fit at least one pair of bounds.
     pub bounds: Vec<SpecBounds>,
-    /// What an instance usually has.
+    /// The standard spec, which describes a typical instance.
     pub std: InstanceSpec,
-    /// Templates that its disks may have; at least one.
+    /// The allowed disk templates. Never empty.
     pub disk_templates: Vec<DiskTemplate>,
-    /// Most virtual CPUs for each of a node.
+    /// Maximum number of virtual CPUs per physical CPU.
     pub vcpu_ratio: Ratio,
-    /// Most instances for each spindle.
+    /// Maximum number of instances per spindle.
     pub spindle_ratio: Ratio,
 }
 
-/// What changes of a policy; what is not said stays as it is.
+/// A change to a policy. Unset fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct PolicyChange {
-    /// New bounds, which replace all present ones.
+    /// Replaces all bounds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minmax: Option<Vec<SpecBounds>>,
-    /// Some of what an instance usually has, by the names of [`SPEC_NAMES`].
+    /// New values for the standard spec, keyed by [`SPEC_NAMES`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub std: BTreeMap<String, u64>,
-    /// New templates, which replace all present ones.
+    /// Replaces the allowed disk templates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_templates: Option<Vec<DiskTemplate>>,
-    /// Another ratio of virtual CPUs.
+    /// Maximum number of virtual CPUs per physical CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vcpu_ratio: Option<Ratio>,
-    /// Another ratio of spindles.
+    /// Maximum number of instances per spindle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spindle_ratio: Option<Ratio>,
 }
 
 impl PolicyChange {
-    /// The policy with this change.
+    /// Returns `current` with this change applied.
     ///
     /// # Errors
-    /// When it can be none, or a name is not that of anything a policy counts.
+    /// [`PolicyError::Unknown`] for an unknown name in `std`, or any error of
+    /// [`InstancePolicy::check`].
     pub fn over(&self, present: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
         let mut policy = self.limits_over(present);
         for (name, value) in &self.std {
@@ -229,7 +226,7 @@ impl PolicyChange {
         policy.check().map(|()| policy)
     }
 
-    /// The policy with these limits, and with the standard instance that it has.
+    /// Applies everything except `std` to `current`, without validating the result.
     #[must_use]
     pub fn limits_over(&self, present: &InstancePolicy) -> InstancePolicy {
         InstancePolicy {
@@ -244,7 +241,7 @@ impl PolicyChange {
 }
 
 impl InstancePolicy {
-    /// Ganeti's, for these templates.
+    /// Ganeti's default policy, allowing these templates.
     #[must_use]
     pub fn new(disk_templates: Vec<DiskTemplate>) -> Self {
         Self {
@@ -256,7 +253,7 @@ impl InstancePolicy {
         }
     }
 
-    /// One that allows every instance with one of these templates.
+    /// A policy that allows every instance with one of these templates.
     #[must_use]
     pub fn without_bounds(disk_templates: Vec<DiskTemplate>) -> Self {
         let all = |value| InstanceSpec {
@@ -271,7 +268,7 @@ impl InstancePolicy {
         Self { bounds, ..Self::new(disk_templates) }
     }
 
-    /// As Ganeti writes it, where tools read it that know only Ganeti's templates.
+    /// The policy in Ganeti's JSON format, for tools that know only Ganeti's disk templates.
     #[must_use]
     pub fn in_ganeti(&self) -> Value {
         let spec = |spec: &InstanceSpec| -> Value {
@@ -288,10 +285,11 @@ impl InstancePolicy {
         })
     }
 
-    /// Whether it can be a policy (P4).
+    /// Checks that the policy is consistent.
     ///
     /// # Errors
-    /// When bounds contradict each other or the usual instance is within none.
+    /// `Bounds` if a minimum exceeds its maximum, `NoTemplate` or `NoBounds` if a list is empty,
+    /// and `Standard` if the standard spec fits no pair of bounds.
     pub fn check(&self) -> Result<(), PolicyError> {
         for SpecBounds { min, max } in &self.bounds {
             for ((name, min), (_, max)) in min.values().into_iter().zip(max.values()) {
@@ -313,13 +311,13 @@ impl InstancePolicy {
         }
     }
 
-    /// What of an instance it does not allow, in Ganeti's words; nothing if it allows all.
+    /// The instance's violations of the policy, as Ganeti's messages. Empty if there are none.
     #[must_use]
     pub fn violations(&self, instance: &Measured) -> Vec<String> {
         let mut found = Vec::new();
         if !self.disk_templates.contains(&instance.template) {
             let names: Vec<&str> = self.disk_templates.iter().map(|t| t.as_str()).collect();
-            // Ganeti has a colon in one of the two.
+            // Ganeti omits the colon for instances without disks.
             let colon = if instance.disk_sizes.is_empty() { "" } else { ":" };
             found.push(format!(
                 "Disk template {} is not allowed (allowed templates{colon} {})",
@@ -363,24 +361,23 @@ impl SpecBounds {
     }
 }
 
-/// What a policy looks at of an instance.
+/// The properties of an instance that a policy checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Measured {
-    /// Most memory that it may have, in MiB.
+    /// Maximum memory, in MiB.
     pub memory_size: u64,
     pub cpu_count: u64,
     pub nic_count: u64,
     pub spindle_use: u64,
-    /// Each of its disks, in MiB.
+    /// The size of each disk, in MiB.
     pub disk_sizes: Vec<u64>,
-    /// How they are stored.
     pub template: DiskTemplate,
 }
 
-/// Why something is no policy. Ganeti's words.
+/// Why a policy is invalid. The messages are Ganeti's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    /// The least is more than the most.
+    /// A minimum exceeds its maximum.
     #[error("Invalid specification of min/max values for {name}: {min}/{max}")]
     Bounds {
         name: &'static str,
@@ -389,16 +386,14 @@ pub enum PolicyError {
         /// The most.
         max: u64,
     },
-    /// No pair of bounds.
     #[error("Empty minmax specifications")]
     NoBounds,
-    /// No template.
     #[error("Instance policy must contain at least one disk template")]
     NoTemplate,
-    /// The usual instance is not allowed.
+    /// The standard spec fits no pair of bounds.
     #[error("Invalid std specifications")]
     Standard,
-    /// A name that none of the numbers has.
+    /// The name is not one of [`SPEC_NAMES`].
     #[error("Unknown parameter '{0}' in ipolicy spec std")]
     Unknown(String),
 }

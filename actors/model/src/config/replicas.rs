@@ -1,15 +1,15 @@
-//! Which replica of a mirrored disk is current.
+//! Tracks which replica of a mirrored disk is current.
 //!
-//! A replica that is cut off cannot know what it misses, so the log keeps that. Nodes report what
-//! they see, and ask before they use a replica without its peer. At most one of the two replicas is
-//! ever recorded as stale, so the other one can always be used.
+//! A disconnected replica cannot know which writes it misses, so the Raft log records that. Nodes
+//! report what they see, and ask for permission before they use a replica without its peer. At most
+//! one of the two replicas is ever recorded as stale, so the other one can always be used.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{DiskUuid, InstanceUuid, NodeUuid, Revision};
 use crate::units::Timestamp;
 
-/// What a replica's own metadata say about its data, in DRBD's terms.
+/// The state of a replica's data according to its own metadata, in DRBD's terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -59,7 +59,7 @@ pub enum StaleReason {
     Failed,
     /// It was the target of a copy that was not seen to finish.
     Incomplete,
-    /// Its peer was taken into use while nobody could ask it. It may have writes of its own.
+    /// Its peer was activated while it was unreachable. It may have writes of its own.
     MaybeDiverged,
     /// It had newer data when an operator chose its peer.
     Diverged,
@@ -72,8 +72,8 @@ impl StaleReason {
         matches!(self, Self::MaybeDiverged | Self::Diverged)
     }
 
-    /// Whether the replica itself can tell that this is over. It cannot tell that it is no longer
-    /// behind: it notices a failed link later than the peer that writes.
+    /// Whether the replica itself can tell when it has recovered. It cannot tell that it is no
+    /// longer behind, because it notices a failed link later than the writing peer does.
     fn is_visible_to_replica(self) -> bool {
         matches!(self, Self::Failed | Self::Incomplete)
     }
@@ -95,7 +95,7 @@ pub struct StaleReplica {
 pub struct ReplicaSet {
     /// The instance that has the disk, or had it last.
     pub instance: InstanceUuid,
-    /// The node that may go on writing if the link fails. It is the instance's primary node, except
+    /// The node that may keep writing if the link fails. It is the instance's primary node, except
     /// at the end of a migration.
     pub writer: NodeUuid,
     /// The other node.
@@ -106,14 +106,14 @@ pub struct ReplicaSet {
     /// Whether the writer asks before it writes alone. Only then is a follower that is not recorded
     /// as stale certainly current.
     pub is_fenced: bool,
-    /// The entry that changed this last. What a node saw before that entry no longer counts.
+    /// The log entry that last changed this set. Observations from before that entry are obsolete.
     pub revision: Revision,
 }
 
-/// Why a report changes nothing, and permits nothing.
+/// Why a report or a handover is rejected. It then changes nothing and grants no permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// The log has changed since the node looked.
+    /// The replica set has changed since the node made its observation.
     Obsolete,
     /// The replica that would be used is stale.
     Stale(StaleReplica),
@@ -128,7 +128,7 @@ impl ReplicaSet {
         self.stale.filter(|stale| stale.node == node)
     }
 
-    /// The record of a present or former replica on `node`, if it may have writes of its own.
+    /// The record of a current or former replica on `node`, if it may have writes of its own.
     #[must_use]
     pub fn own_writes_on(&self, node: NodeUuid) -> Option<StaleReplica> {
         let mut all = self.stale.iter().chain(&self.old_copies).copied();
@@ -145,11 +145,12 @@ impl ReplicaSet {
         }
     }
 
-    /// Takes in what `node` saw at some moment after the entry `seen_after`. Success permits the
-    /// node to use its replica as it is.
+    /// Records the status that `node` observed at some time after the log entry `seen_after`.
+    /// Success permits the node to use its replica as it is.
     ///
     /// # Errors
-    /// If the report does not count. Nothing has changed then.
+    /// A [`Rejection`] if the report is obsolete, the replica is stale or the node may not write.
+    /// The set is then unchanged.
     pub fn observe(
         &mut self,
         node: NodeUuid,
@@ -167,7 +168,7 @@ impl ReplicaSet {
         if status.is_primary && !is_writing && status.peer_data.is_none() {
             return Err(Rejection::NotWriter);
         }
-        // What the guest is writing to is current, even if the end of its resync was never
+        // The replica that the guest writes to is current, even if the end of its resync was never
         // reported.
         let own_record = self.stale_on(node).filter(|_| !is_writing);
         let is_credible = own_record.is_none_or(|own| own.reason.is_visible_to_replica());
@@ -181,7 +182,7 @@ impl ReplicaSet {
                 self.mark(node, StaleReason::Incomplete, now);
             }
             (Diskless, Some(UpToDate)) => match self.stale {
-                // A peer that is connected to no data cannot learn what it has missed.
+                // A replica whose peer is diskless cannot learn which writes it has missed.
                 Some(stale) if stale.node == peer && !is_writing => {
                     return Err(Rejection::Stale(stale));
                 }
@@ -202,7 +203,7 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// The reporting replica is current, and its writes would not reach `peer`.
+    /// Handles a report from a current replica whose writes would not reach `peer`.
     fn observe_alone(
         &mut self,
         peer: NodeUuid,
@@ -224,7 +225,8 @@ impl ReplicaSet {
     /// Gives `node` the right to write.
     ///
     /// # Errors
-    /// If its replica is stale and the handover is not forced. Nothing has changed then.
+    /// [`Rejection::NotWriter`] if `node` has no replica, and [`Rejection::Stale`] if its replica
+    /// is stale and the handover is `InSync` or `WithoutPeer`. The set is then unchanged.
     pub fn hand_over(
         &mut self,
         node: NodeUuid,
@@ -250,14 +252,14 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Gives up whatever only the peer of `node` has.
+    /// Keeps the replica on `node` and abandons any writes that only its peer has.
     pub fn resolve(&mut self, node: NodeUuid, now: Timestamp) {
         if let Some(peer) = self.peer_of(node) {
             self.mark(peer, StaleReason::Behind, now);
         }
     }
 
-    /// Follows a change of the instance's nodes.
+    /// Updates the set after the instance's nodes have changed.
     pub fn move_to(&mut self, primary: NodeUuid, secondary: NodeUuid, now: Timestamp) {
         let has_left = |copy: &StaleReplica| copy.node != primary && copy.node != secondary;
         let left = self.stale.take_if(|stale| has_left(stale));
@@ -283,9 +285,9 @@ impl ReplicaSet {
 pub enum Handover {
     /// The old writer has stopped, and has confirmed that the replicas are connected.
     InSync,
-    /// The old writer cannot be asked.
+    /// The old writer is unreachable.
     WithoutPeer,
-    /// The same, and an operator accepts the loss of what the new writer lacks.
+    /// Like `WithoutPeer`, but an operator accepts losing the writes that the new writer lacks.
     Forced,
     /// The guest turns out to run on this node, for example after a failed migration.
     Found,

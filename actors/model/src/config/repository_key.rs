@@ -1,7 +1,7 @@
-//! The operator's key of a repository, which only the master sees, and what is derived from it.
+//! The operator's key for a backup repository, and the keys derived from it.
 //!
-//! Nodes get a key that opens the repository, but cannot sign. `docs/repository-format.md` has the
-//! details.
+//! Only the master sees the operator's key. Nodes get a derived key that opens the repository but
+//! cannot sign. `docs/repository-format.md` has the details.
 
 use crate::config::backups::BackupId;
 use crate::config::exports::ExportConfig;
@@ -13,7 +13,7 @@ const SIGNATURE: &str = "signature";
 /// 32 random bytes.
 pub struct RepositoryKey([u8; 32]);
 
-/// A text that is no key. It is not repeated, because it may be nearly one.
+/// The text is not a valid key. The message omits it because it may be a mistyped real key.
 #[derive(Debug, thiserror::Error)]
 #[error("the key must be 64 random hexadecimal digits")]
 pub struct InvalidKey;
@@ -27,7 +27,7 @@ impl std::str::FromStr for RepositoryKey {
 }
 
 impl RepositoryKey {
-    /// What opens the repository, in hexadecimal.
+    /// The derived key with which nodes open the repository, in hexadecimal.
     #[must_use]
     pub fn node_key(&self) -> String {
         blake3::Hash::from(blake3::derive_key("gantry backup 1: node key", &self.0)).to_string()
@@ -39,7 +39,7 @@ impl RepositoryKey {
         config.set(EXPORT, SIGNATURE, signature);
     }
 
-    /// Whether [`RepositoryKey::sign`] was given exactly this.
+    /// Whether `config` carries this key's valid signature for the instance and backup.
     #[must_use]
     pub fn has_signed(&self, config: &ExportConfig, instance: &InstanceName, id: BackupId) -> bool {
         let found =

@@ -5,23 +5,23 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{DiskUuid, SnapshotUuid};
 use crate::units::Timestamp;
 
-/// Most snapshots of one instance. Each is part of the instance's record, and slows down LVM's
-/// commands on its node.
+/// Maximum number of snapshots of one instance. Each is part of the instance's record, and slows
+/// down LVM's commands on its node.
 pub const SNAPSHOTS_MAX: usize = 64;
 
-/// Longer names would break the lists.
+/// Longer names would break the layout of listings.
 const NAME_BYTES_MAX: usize = 64;
 
 /// The content that all disks of an instance had at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Snapshot {
-    /// Also in the names of everything made for it.
+    /// Also part of the name of every volume or file that is created for the snapshot.
     pub uuid: SnapshotUuid,
     /// Unique within the instance.
     pub name: String,
     pub ctime: Timestamp,
-    /// The disks that the instance had then.
+    /// The disks that the instance had when the snapshot was taken.
     pub disks: Vec<DiskUuid>,
     pub state: SnapshotState,
     /// `None` until it has been taken.
@@ -33,10 +33,10 @@ pub struct Snapshot {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum SnapshotState {
-    /// It is being taken or removed, or that was interrupted. It can only be removed.
+    /// Its creation or removal is in progress or was interrupted. It can only be removed.
     Incomplete,
     Ready,
-    /// Some disks may have its content already and others not, so the instance must not start.
+    /// Only some of the disks may have been reverted yet, so the instance must not start.
     Reverting,
 }
 
@@ -45,11 +45,11 @@ pub enum SnapshotState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Capture {
-    /// It did not run.
+    /// The guest was not running.
     Stopped,
-    /// Its agent had flushed and frozen the file systems.
+    /// The guest agent had flushed and frozen the file systems.
     Frozen,
-    /// It ran, so the disks look as after a power failure.
+    /// The guest was running, so the disks are only crash-consistent.
     Running,
 }
 
@@ -64,7 +64,7 @@ pub struct InvalidSnapshotName;
 /// Checks a name that a user has chosen.
 ///
 /// # Errors
-/// When it is empty, too long, or has characters that are not allowed.
+/// [`InvalidSnapshotName`] if the name is empty, too long, or has characters that are not allowed.
 pub fn check_snapshot_name(name: &str) -> Result<(), InvalidSnapshotName> {
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     if is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_BYTES_MAX {

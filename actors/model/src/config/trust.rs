@@ -1,14 +1,16 @@
-//! What a cluster keeps secret, and which authorities it believes.
+//! The cluster's secrets and the certificate authorities (CAs) that it trusts.
 //!
-//! Secrets are in the log only *sealed*: encrypted under the cluster key, which full candidates
-//! hold in a file of their own and which is never in the log. This module owns their form and the
-//! changes; sealing and opening are the daemon's. Nothing here can be printed: `Debug` shows no
-//! byte of a sealed secret, and [`TrustChange::redacted`] is what views get.
+//! The log contains secrets only in *sealed* form: encrypted with the cluster key. Master
+//! candidates keep that key in a separate file; it is never in the log. This module defines the
+//! data and its changes, while the daemon seals and opens. Secrets cannot be printed: `Debug` shows
+//! no byte of a sealed secret, and views get [`TrustChange::redacted`].
 //!
-//! A rotation of the authority, as values: [`TrustChange::AuthorityAdd`] (both are believed),
-//! [`TrustChange::AuthoritySwitch`] (the new one signs), [`TrustChange::AuthorityRetire`] (the old
-//! one is believed only of nodes that have not renewed, and only to renew),
-//! [`TrustChange::NodeRenewed`] for each of these; with the last of them the old one is gone.
+//! A CA rotation consists of these changes:
+//! 1. [`TrustChange::AuthorityAdd`]: both CAs are trusted.
+//! 2. [`TrustChange::AuthoritySwitch`]: the new CA signs.
+//! 3. [`TrustChange::AuthorityRetire`]: the old CA is trusted only for nodes that have not renewed
+//!    their certificates, and only for the renewal.
+//! 4. [`TrustChange::NodeRenewed`] for each of these nodes. The last one removes the old CA.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +20,7 @@ use crate::ids::{HolderUuid, KeyGeneration, NodeUuid, Revision};
 use crate::names::SecretName;
 use crate::units::Timestamp;
 
-/// A secret under the cluster key. Its bytes are for whoever holds that key; nobody prints them.
+/// A secret encrypted with the cluster key. Its bytes are never printed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SealedSecret {
@@ -28,14 +30,14 @@ pub struct SealedSecret {
     #[serde(with = "serde_bytes")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub nonce: Vec<u8>,
-    /// What is sealed, with its tag.
+    /// The ciphertext, with its authentication tag.
     #[serde(with = "serde_bytes")]
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub sealed: Vec<u8>,
 }
 
 impl SealedSecret {
-    /// Without its bytes, for views.
+    /// A copy without the bytes, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
         Self { generation: self.generation, nonce: Vec::new(), sealed: Vec::new() }
@@ -48,7 +50,7 @@ impl std::fmt::Debug for SealedSecret {
     }
 }
 
-/// An authority as everybody may see it.
+/// The public part of a CA.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AuthorityRecord {
@@ -56,63 +58,63 @@ pub struct AuthorityRecord {
     pub fingerprint: String,
     /// Its certificate, PEM.
     pub certificate: String,
-    /// Its key certified by the authority before it, PEM; empty for a first one. A node that slept
-    /// through a rotation still believes the old one, and by this it believes the new one.
+    /// Its key certified by the previous CA, PEM; empty for the first CA. A node that missed a
+    /// rotation still trusts the old CA, and this certificate lets it trust the new one.
     pub cross_certificate: String,
 }
 
-/// An authority that signs nothing any more.
+/// A CA that no longer signs certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RetiringAuthority {
     pub authority: AuthorityRecord,
-    /// The nodes of which it is still believed, and only to renew.
+    /// The nodes whose certificates from this CA are still accepted, but only for renewal.
     pub pending: BTreeSet<NodeUuid>,
 }
 
-/// Whom the cluster believes.
+/// The CAs and certificates that the cluster trusts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterTrust {
     /// The key that every secret is sealed with.
     pub key_generation: KeyGeneration,
-    /// The authority that signs; `None` until the first leader has sealed its key.
+    /// The CA that signs; `None` until the first leader has sealed its key.
     pub signing: Option<AuthorityRecord>,
-    /// The other one that is believed in full, while one replaces the other.
+    /// The second fully trusted CA during a rotation.
     pub other: Option<AuthorityRecord>,
-    /// The one that was replaced, while nodes have certificates of it.
+    /// The replaced CA, as long as nodes have certificates from it.
     pub retiring: Option<RetiringAuthority>,
-    /// Others have the cluster key who are not to: all who had it before a recovery. The leader
-    /// makes another one as soon as it can.
+    /// The cluster key is compromised: everyone who had it before a recovery still has it. The
+    /// leader rotates the key as soon as it can.
     pub key_is_known: bool,
     /// Certificates of these holders are refused if they were issued before the given revision.
     /// Contains removed and demoted nodes, and operators whose certificate was revoked.
     pub revoked: BTreeMap<HolderUuid, Revision>,
-    /// Certificates that were issued to operators on other machines, by the id in them.
+    /// Certificates issued to operators on other machines, by the holder ID that they contain.
     pub issued: BTreeMap<HolderUuid, IssuedRecord>,
 }
 
-/// A certificate of an operator, as the cluster remembers it.
+/// The cluster's record of an operator's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct IssuedRecord {
-    /// The role in it, such as `reader`.
+    /// The role that the certificate grants, such as `reader`.
     pub role: String,
-    /// For whom it is, as was said then.
+    /// The holder's name, as given when the certificate was issued.
     pub holder: String,
     /// When it was issued.
     pub at: Timestamp,
 }
 
 impl ClusterTrust {
-    /// The certificates that everybody is to believe, PEM, the signing authority's first.
+    /// The certificates of the fully trusted CAs, PEM, with the signing CA first.
     #[must_use]
     pub fn bundle(&self) -> String {
         let believed = self.signing.iter().chain(&self.other);
         believed.map(|authority| authority.certificate.as_str()).collect()
     }
 
-    /// The authority of that fingerprint, if it is believed in full.
+    /// The CA with this fingerprint, if it is fully trusted.
     #[must_use]
     pub fn authority(&self, fingerprint: &str) -> Option<&AuthorityRecord> {
         let mut believed = self.signing.iter().chain(&self.other);
@@ -120,19 +122,18 @@ impl ClusterTrust {
     }
 }
 
-/// Whom those without the log must not take for a master candidate, although a certificate says
-/// that it is one. The master tells nodes, and clients ask for it.
+/// The nodes that must not be accepted as master candidates, whatever their certificates claim.
+/// The master sends this list to nodes, and clients fetch it, because they cannot read the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Distrust {
-    /// As [`ClusterTrust::revoked`].
+    /// See [`ClusterTrust::revoked`].
     pub revoked: BTreeMap<HolderUuid, Revision>,
-    /// They hold the log and are never the master.
+    /// Raft members that never serve as master.
     pub witnesses: BTreeSet<NodeUuid>,
 }
 
 impl Distrust {
-    /// Whether a node is a master candidate if its certificate says so, which was issued at
-    /// `issued`.
+    /// Whether to accept a master candidate's certificate that was issued to `node` at `issued`.
     #[must_use]
     pub fn permits(&self, node: NodeUuid, issued: Revision) -> bool {
         !is_revoked(&self.revoked, node.into(), issued) && !self.witnesses.contains(&node)
@@ -149,51 +150,50 @@ pub fn is_revoked(
     revoked.get(&holder).is_some_and(|from| issued < *from)
 }
 
-/// A change of secrets or authorities.
+/// A change to the secrets, CAs or certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TrustChange {
-    /// A secret is stored, or replaced. Refused unless it is sealed with the present key.
+    /// Stores or replaces a secret. Refused unless it is sealed with the current key.
     SecretSet { name: SecretName, secret: SealedSecret },
-    /// A secret is erased. Fine if there is none.
+    /// Erases a secret. Does nothing if it does not exist.
     SecretRemove { name: SecretName },
-    /// Another cluster key from now on: every secret there is, sealed anew.
+    /// Switches to a new cluster key.
     KeyRotate {
         expected: KeyGeneration,
-        /// All secrets, under the generation after it.
+        /// All secrets, sealed with the generation after `expected`.
         secrets: BTreeMap<SecretName, SealedSecret>,
     },
-    /// The first authority becomes known; its key is among the secrets.
+    /// Records the first CA. Its key is among the secrets.
     AuthorityFound(AuthorityRecord),
-    /// A second authority is believed. Refused while another rotation is under way.
+    /// Adds a second trusted CA. Refused while another rotation is in progress.
     AuthorityAdd { authority: AuthorityRecord, secret: SealedSecret },
-    /// The authority that does not sign is believed no more. Fine if it is not.
+    /// Stops trusting the CA that does not sign. Does nothing if it is not trusted.
     AuthorityDrop { fingerprint: String },
-    /// This authority signs from now on; the other one is still believed.
+    /// This CA signs from now on. The other one is still trusted.
     AuthoritySwitch { fingerprint: String },
-    /// The authority that does not sign is believed only of these nodes, and only to renew. Its key
-    /// is erased, and so are join tokens, which name it.
+    /// Restricts the CA that does not sign to renewals by the `pending` nodes. Erases its key and
+    /// the join tokens, because they name it.
     AuthorityRetire {
         fingerprint: String,
-        /// Nodes that have no certificate of the signing authority.
+        /// Nodes that have no certificate from the signing CA.
         pending: BTreeSet<NodeUuid>,
     },
     /// An operator gets a certificate.
     Issue {
-        /// The id in it.
+        /// The holder ID in the certificate.
         holder: HolderUuid,
-        /// What is remembered of it.
         record: IssuedRecord,
     },
-    /// The certificates that a holder has now are refused from here on.
+    /// Revokes all certificates that the holder has now.
     Revoke { holder: HolderUuid },
-    /// A node has shown a certificate of the signing authority. Fine if that was known.
+    /// A node has presented a certificate from the signing CA. Idempotent.
     NodeRenewed { node: NodeUuid },
 }
 
 impl TrustChange {
-    /// Without the bytes of secrets, for views.
+    /// A copy without the bytes of secrets, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
         match self {

@@ -1,9 +1,9 @@
 //! The hooks that one opcode runs, and the steps that run them.
 //!
-//! Which scripts there are is found out before an opcode is decided; what is run of them, where and
-//! with which variables, is decided with it and stands in the journal beside its plan. Running one
-//! is a step as any other ([`NodeRunHooks`]). An opcode for which nobody has scripts has no plan of
-//! hooks, and no step more.
+//! The available scripts are listed before an opcode is planned. Which of them run, where and with
+//! which variables is decided together with the opcode's plan, and journaled next to it. Each run
+//! is an ordinary step ([`NodeRunHooks`]). If no node has scripts for an opcode, the opcode has no
+//! hook plan and no extra steps.
 
 use std::collections::BTreeMap;
 
@@ -17,18 +17,18 @@ use crate::names::NodeName;
 use crate::rpc::calls::NodeRunHooks;
 use crate::units::Millis;
 
-/// When in the course of an opcode a hook runs.
+/// The point in an opcode's execution at which a hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HookMoment {
-    /// Before anything is done, and the opcode may be refused.
+    /// Before any change. The scripts may reject the opcode.
     Before,
-    /// Once it was not refused: on what it takes out of the cluster, which is not there afterwards.
+    /// After the pre hooks have passed, on nodes that the opcode is about to remove.
     Leaving,
-    /// When all is done.
+    /// After the last step.
     After,
-    /// After that, if it has changed the configuration.
+    /// After the post hooks, if the opcode has changed the configuration.
     Changed,
 }
 
@@ -41,21 +41,20 @@ impl HookMoment {
     }
 }
 
-/// Scripts that one node runs at one moment.
+/// The scripts that one node runs at one stage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HookRun {
     pub when: HookMoment,
     pub node: NodeUuid,
-    /// The name of the node.
     pub node_name: NodeName,
-    /// What was there when it was decided, for people. What is there when it is done is run.
+    /// The scripts found during planning, for display only. The node runs those that exist later.
     pub scripts: Vec<String>,
-    /// How long they may take.
+    /// The timeout for all of the scripts together.
     pub time: Millis,
 }
 
-/// What an opcode runs of hooks.
+/// The hooks that an opcode runs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HookPlan {
@@ -63,22 +62,22 @@ pub struct HookPlan {
     pub hook: String,
     /// Variables for all scripts, by their full names.
     pub env: BTreeMap<String, String>,
-    /// Variables for those of the opcode's hook that run after it: how things are then.
+    /// Additional variables for the opcode's post hook, which describe the new state.
     pub env_after: BTreeMap<String, String>,
-    /// Where something runs, in order.
+    /// The runs, in order.
     pub runs: Vec<HookRun>,
-    /// Whether the opcode holds the whole cluster. Scripts that run after it let others go on.
+    /// Whether the opcode locks the whole cluster. Post hooks then downgrade that lock to shared.
     pub alone: bool,
 }
 
 impl HookPlan {
-    /// The runs of one moment.
+    /// The runs of one stage.
     pub fn at(&self, when: HookMoment) -> impl Iterator<Item = &HookRun> {
         self.runs.iter().filter(move |run| run.when == when)
     }
 
-    /// The step that does one of them. What becomes of it is seen from its outcome: a node that is
-    /// gone keeps nothing from happening (X98).
+    /// The step that executes `run`. It may fail and the caller judges its outcome, so that an
+    /// unreachable node does not block the opcode.
     #[must_use]
     pub fn step(&self, run: &HookRun) -> Step {
         let phase = run.when.phase();

@@ -1,26 +1,23 @@
-//! Names, levels and modes of locks (rows L1–L7, L10).
+//! Names, levels and modes of locks.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupUuid, NetworkUuid, NodeUuid};
 use crate::names::InstanceName;
 
-/// Levels in the order in which they are acquired (L1–L6).
+/// Lock levels, in the order in which they are acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LockLevel {
-    /// The big lock.
+    /// The big cluster lock (BGL) and other cluster-wide locks.
     Cluster,
     /// Instances, by name.
     Instance,
-    /// Node groups.
     Nodegroup,
-    /// Nodes.
     Node,
     /// Resources of nodes.
     NodeRes,
-    /// Networks.
     Network,
 }
 
@@ -29,7 +26,7 @@ impl LockLevel {
     pub const ALL: [Self; 6] =
         [Self::Cluster, Self::Instance, Self::Nodegroup, Self::Node, Self::NodeRes, Self::Network];
 
-    /// The prefix of its lock names.
+    /// The prefix of the level's lock names.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -46,7 +43,7 @@ impl LockLevel {
 /// One lock. The derived order *is* the global acquisition order: level by level, in each level the
 /// set before its members, members by name.
 ///
-/// A name need not belong to an object: what is about to be created is locked first (L20).
+/// A name need not belong to an existing object: objects are locked before they are created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LockName {
@@ -62,7 +59,7 @@ pub struct LockName {
 pub enum LockMember {
     /// The whole level.
     Set,
-    /// One of it, by name or id.
+    /// A single lock, by name or ID.
     One(String),
 }
 
@@ -134,7 +131,7 @@ impl LockName {
     }
 }
 
-/// As `gnt-debug locks` prints it: `node/<uuid>`, `node/[lockset]` (L74).
+/// As `gnt-debug locks` prints it: `node/<uuid>`, `node/[lockset]`.
 impl std::fmt::Display for LockName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.member {
@@ -149,14 +146,12 @@ impl std::fmt::Display for LockName {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum LockMode {
-    /// With others.
     Shared,
-    /// Alone.
     Exclusive,
 }
 
 impl LockMode {
-    /// Ganeti's word.
+    /// The name of the mode in Ganeti.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -166,17 +161,16 @@ impl LockMode {
     }
 }
 
-/// What one request changes of one lock: take or change to a mode, or release (L10).
+/// The change that a request makes to one lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LockChange {
-    /// Hold it in this mode.
+    /// Acquires the lock in this mode, or converts it to this mode.
     Hold(LockMode),
-    /// Hold it no longer.
     Release,
 }
 
-/// One line of `gnt-debug locks` (row L23).
+/// One line of `gnt-debug locks`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRow {
     pub name: LockName,
@@ -184,7 +178,7 @@ pub struct LockRow {
     pub mode: Option<LockMode>,
     /// Jobs that hold it.
     pub owners: Vec<crate::ids::JobId>,
-    /// Jobs that wait for it, and how they want it.
+    /// Jobs that wait for the lock, by requested mode.
     pub pending: Vec<(LockMode, Vec<crate::ids::JobId>)>,
 }
 

@@ -1,4 +1,4 @@
-//! Jobs and their records (rows Q20–Q24), with their locks, steps and plans.
+//! Jobs and their records, with their locks, steps and plans.
 
 pub mod hook_plan;
 pub mod locks;
@@ -15,7 +15,7 @@ use crate::opcodes::{JobStatus, OpRequest};
 use crate::rpc::progress::{Activity, Progress};
 use crate::units::Timestamp;
 
-/// Kind of a line in a job's log (Q38).
+/// The kind of a line in a job's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -26,7 +26,7 @@ pub enum LogKind {
     Info,
     /// Shown as ` - WARNING:`.
     Warning,
-    /// A socket by which a delay can be cut short, for programs.
+    /// The path of a socket through which a program can interrupt a test delay.
     DelayTest,
 }
 
@@ -49,7 +49,7 @@ impl LogKind {
         }
     }
 
-    /// Ours for information and warnings, which Ganeti tells as `message`.
+    /// The name of the kind. `info` and `warning` are Gantry's; Ganeti reports both as `message`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ impl LogKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogLine {
-    /// Counts through the job, from 1; a line is never said twice.
+    /// The line's number within the job, from 1. A line is never logged twice.
     pub serial: u64,
     pub at: Timestamp,
     pub kind: LogKind,
@@ -75,38 +75,37 @@ pub struct LogLine {
     pub progress: Option<Box<Progress>>,
 }
 
-/// An opcode in a job (Q22).
+/// An opcode in a job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpRecord {
     pub input: OpRequest,
-    /// Its state. `Waiting` is never stored.
+    /// `Waiting` is never stored.
     pub status: JobStatus,
-    /// Its answer, JSON, once it is done.
+    /// Set once the opcode has succeeded.
     pub result: Option<serde_json::Value>,
-    /// Its failure, once it has failed.
+    /// Set once the opcode has failed.
     pub fault: Option<Fault>,
     pub log: Vec<LogLine>,
     /// When it began to wait for locks.
     pub start: Option<Timestamp>,
-    /// When it had its locks.
+    /// When it acquired its locks.
     pub exec: Option<Timestamp>,
     /// When it ended.
     pub end: Option<Timestamp>,
-    /// What was decided; erased at the job's end.
+    /// The logical unit's plan; erased when the job ends.
     pub plan: Option<PlanRecord>,
-    /// What was done; erased at the job's end.
+    /// The steps started so far; erased when the job ends.
     pub steps: Vec<StepRecord>,
-    /// Set while its steps are being taken back: why.
+    /// While the steps are being rolled back, the fault that caused the rollback.
     pub unwinding: Option<Fault>,
-    /// Its urgency, if that was changed after it was submitted (Q31); what was submitted stays in
-    /// `input`.
+    /// The new priority, if it was changed after submission. `input` keeps the original one.
     pub priority: Option<i8>,
 }
 
 impl OpRecord {
-    /// Its answer; of one that failed the failure in the form that Ganeti has for errors: class,
-    /// text, and the type of an error that was found before anything was done.
+    /// The result as clients see it. A failure has Ganeti's error format: the class, the message
+    /// and, for a prerequisite error, the error code.
     #[must_use]
     pub fn shown_result(&self) -> Value {
         match &self.fault {
@@ -126,14 +125,14 @@ impl OpRecord {
         }
     }
 
-    /// Its urgency now.
+    /// The opcode's current priority.
     #[must_use]
     pub fn priority(&self) -> i8 {
         self.priority.unwrap_or(self.input.common.priority)
     }
 }
 
-/// A job (Q23).
+/// The stored record of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JobRecord {
@@ -141,20 +140,20 @@ pub struct JobRecord {
     pub ops: Vec<OpRecord>,
     /// When it was submitted.
     pub received: Timestamp,
-    /// Whether its client was to get its id. A job does not start before that, and expires without
-    /// it: the client may have given up.
+    /// Whether the job ID has been released to the client. Until then the job does not start, and
+    /// it eventually expires, because the client may have given up.
     pub acknowledged: bool,
     /// When its first opcode began.
     pub start: Option<Timestamp>,
     /// When it ended.
     pub end: Option<Timestamp>,
-    /// How often it has been placed.
+    /// How often the job has been placed on an actor.
     pub attempt: JobAttempt,
-    /// Whether it has been asked to stop.
+    /// Whether cancellation has been requested.
     pub cancel: bool,
 }
 
-/// The jobs that an opcode has submitted, from its stored result. Any opcode's result may be given.
+/// The jobs that an opcode has submitted, from its stored result. Accepts any opcode's result.
 pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
     let submitted = crate::opcodes::SubmittedJobs::deserialize(result).ok();
     let jobs = submitted.filter(|_| result.is_object()).map(|submitted| submitted.jobs);
@@ -162,14 +161,14 @@ pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
 }
 
 impl JobRecord {
-    /// Whether nobody was told of it, and it has not begun.
+    /// Whether the job is still queued and its client has not received its ID.
     #[must_use]
     pub fn is_unanswered(&self) -> bool {
         !self.acknowledged && self.start.is_none() && self.status() == JobStatus::Queued
     }
 
-    /// What was asked for, by opcode. The reason trail of each ends with the opcode itself, in its
-    /// place of the job (Q42); that is derived, because only here the number is known.
+    /// The input of each opcode. Each reason trail gets a last entry for the opcode itself, with
+    /// the job ID and the opcode's index. That entry is derived here, where the job ID is known.
     #[must_use]
     pub fn inputs(&self) -> Vec<Value> {
         let inputs = self.ops.iter().enumerate().map(|(index, op)| {
@@ -185,14 +184,14 @@ impl JobRecord {
         inputs.collect()
     }
 
-    /// Its state (Q21).
+    /// The job's status, derived from its opcodes.
     #[must_use]
     pub fn status(&self) -> JobStatus {
         JobStatus::of_job(self.ops.iter().map(|op| op.status))
     }
 
-    /// Whether it waits for a guest, as [`Act::awaits_guest`] says, or for a long transfer.
-    /// It stops waiting when it is canceled.
+    /// Whether the job is waiting for a guest (see [`Act::awaits_guest`]) or for a long transfer.
+    /// Canceling the job ends that wait.
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
@@ -201,14 +200,14 @@ impl JobRecord {
         act.is_some_and(|act| act.awaits_guest().is_some() || act.is_continued())
     }
 
-    /// What was left when it was canceled while it acted, for people; nothing if it had not begun.
+    /// Describes the state that a cancellation left behind; `None` if the job had changed nothing.
     #[must_use]
     pub fn left_by_cancel(&self) -> Option<String> {
         let mut faults = self.ops.iter().filter_map(|op| op.fault.as_ref());
         faults.find(|fault| fault.code == FaultCode::Canceled)?.cause()
     }
 
-    /// Its urgency: the highest of its unfinished opcodes (Q30).
+    /// The job's priority: the most urgent one among its unfinished opcodes.
     #[must_use]
     pub fn priority(&self) -> i8 {
         self.ops
@@ -219,8 +218,8 @@ impl JobRecord {
             .unwrap_or_default()
     }
 
-    /// As views get it: without plans, which only the unit understands, and without the bytes of
-    /// secrets, sealed or not.
+    /// A copy for views, without plans (which only the logical unit understands) and without the
+    /// bytes of secrets, sealed or not.
     #[must_use]
     pub fn redacted(&self) -> Self {
         let mut record = self.clone();

@@ -1,7 +1,7 @@
-//! What a job would do, as values: the answer to `--plan`.
+//! The answer to `--plan`: a description of what a job would do.
 //!
-//! It is what its logical units name and decide against the state of one moment. Nothing is taken,
-//! submitted or written; when the job is submitted, everything is asked and decided again.
+//! The logical units plan against one revision of the state. No lock is taken, and nothing is
+//! submitted or written. When the job is submitted, it gathers its facts and plans again.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,10 +13,10 @@ use crate::opcodes::NewJob;
 /// What a job would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobPlan {
-    /// The state that was looked at.
+    /// The revision of the state that was used for planning.
     pub revision: Revision,
-    /// Opcode by opcode. The configuration that one leaves is that which the next finds; what nodes
-    /// say of themselves is what they say now.
+    /// One plan for each opcode. Each opcode sees the configuration that the previous one would
+    /// leave, but facts from nodes describe the present.
     pub ops: Vec<OpPlan>,
 }
 
@@ -27,7 +27,7 @@ pub struct OpPlan {
     pub summary: String,
     /// The locks that it would wait for, stage by stage.
     pub locks: Vec<Vec<PlannedLock>>,
-    /// The nodes that it would ask or act on, by name.
+    /// The names of the nodes that it would query or change.
     pub nodes: Vec<String>,
     /// What it would do, in order, if everything succeeds.
     pub steps: Vec<PlannedStep>,
@@ -37,27 +37,26 @@ pub struct OpPlan {
     pub submits: Vec<NewJob>,
 }
 
-/// A lock.
+/// A lock that an opcode would acquire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedLock {
     /// As `gnt-debug locks` prints it.
     pub name: String,
-    /// How it would be held.
     pub mode: LockMode,
 }
 
-/// A step.
+/// A step that an opcode would execute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedStep {
-    /// What it is, for people.
+    /// A human-readable description.
     pub name: String,
-    /// What it does: the name of a node call, `configuration` or `wait`.
+    /// The action: the name of a node call, `configuration` or `wait`.
     pub act: String,
-    /// Where, by name, if on a node.
+    /// The name of the node, for a node call.
     pub node: Option<String>,
-    /// What would take it back if a later step failed, in the words of `act`.
+    /// The action that would roll the step back if a later step failed, named like `act`.
     pub undo: Option<String>,
-    /// Whether the opcode would go on if it failed.
+    /// Whether the opcode would continue if the step failed.
     pub may_fail: bool,
 }
 
@@ -65,11 +64,11 @@ pub struct PlannedStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedChange {
     pub object: ChangedObject,
-    /// Which of its fields; empty if the object comes or goes as a whole.
+    /// The changed field; empty if the whole object is added or removed.
     pub field: String,
-    /// What it is; null if there is nothing.
+    /// The old value; null if there is none.
     pub before: Value,
-    /// What it would be; null if there would be nothing.
+    /// The new value; null if there would be none.
     pub after: Value,
 }
 

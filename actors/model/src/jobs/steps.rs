@@ -1,5 +1,5 @@
-//! Steps: what a logical unit does, as values (design: "steps that are values, journalled before
-//! and after").
+//! Steps: the actions of a logical unit, represented as values. Each step is journaled before it
+//! starts and after it ends.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +14,8 @@ use crate::rpc::calls::{
 };
 use crate::units::Millis;
 
-/// Most steps of one opcode. The longest real plan (16 disks created, imaged, started) has under
-/// 60; a unit that decides step after step without end is a bug and must stop.
+/// Maximum number of steps of one opcode. The longest real plan (create, image and start 16 disks)
+/// has fewer than 60, so a logical unit that reaches this limit is looping and must be stopped.
 pub const STEPS_MAX: u32 = 1_000;
 
 /// Whether a step is done or undone.
@@ -24,19 +24,18 @@ pub const STEPS_MAX: u32 = 1_000;
 pub enum Direction {
     /// Forward.
     Act,
-    /// Backward, while unwinding.
+    /// Backward, during a rollback.
     Undo,
 }
 
-/// Names one effect for ever: the same id is the same effect, however often it is sent.
+/// The idempotency key of an effect: however often an ID is sent, the effect happens only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StepId {
     pub job: JobId,
-    /// Which of its opcodes, from 0.
+    /// The index of the opcode in the job.
     pub op_idx: u32,
-    /// Which step of it, from 0.
+    /// The index of the step in the opcode.
     pub seq: u32,
-    /// Forward or back.
     pub direction: Direction,
 }
 
@@ -54,19 +53,19 @@ impl std::fmt::Display for StepId {
 pub enum Act {
     /// A call to an actor on a node.
     Call { node: NodeUuid, call: Box<NodeCall> },
-    /// Changes of the configuration, all or none.
+    /// Configuration changes that are applied atomically.
     Config(Vec<ConfigDelta>),
-    /// Waiting on the leader. Has no effect, so it is simply begun again after a crash.
+    /// Waits on the leader. It has no effect, so it is simply restarted after a crash.
     Wait { duration: Millis },
-    /// Waiting on the leader until a node holds the log, or does not, as its flags say: whoever
-    /// takes a candidate out of use may switch it off afterwards. Has no effect either.
+    /// Waits on the leader until the node's Raft membership matches its flags, so that an operator
+    /// can power off a candidate as soon as it has been taken out of use. It has no effect.
     AwaitHolder {
         node: NodeUuid,
         /// Also wait until the node has restarted in its role, and reports again.
         in_service: bool,
     },
-    /// Waiting on the leader until the address of the master is up, or is not, as the configuration
-    /// says. Has no effect either: the leader does that by itself.
+    /// Waits on the leader until the master IP is up or down, as configured. It has no effect: the
+    /// leader moves the address automatically.
     AwaitMasterIp,
 }
 
@@ -83,8 +82,8 @@ impl Act {
         Self::Config(vec![delta])
     }
 
-    /// Whether it is repeated until a download or the work on a repository has ended. A canceled
-    /// job ends after such a call.
+    /// Whether this call is repeated until a download or a repository operation has finished. A
+    /// canceled job ends after such a call.
     #[must_use]
     pub fn is_continued(&self) -> bool {
         let Self::Call { call, .. } = self else { return false };
@@ -97,8 +96,8 @@ impl Act {
         }
     }
 
-    /// The node and the guest, if it gives that time to shut down, sends it to another node,
-    /// copies or dumps its disks, or installs it. Such a call can be cut short.
+    /// The node and the instance, if this call waits for a guest: to shut down, to migrate, to have
+    /// its disks copied or dumped, or to be installed. Such a call can be interrupted.
     #[must_use]
     pub fn awaits_guest(&self) -> Option<(NodeUuid, InstanceUuid)> {
         let Self::Call { node, call } = self else { return None };
@@ -129,7 +128,7 @@ impl Act {
         }
     }
 
-    /// Without the bytes of secrets, for views.
+    /// A copy without the bytes of secrets, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
         match self {
@@ -148,34 +147,34 @@ impl Act {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Step {
-    /// What it is, for people and for the comparison on replay: `create disk 0`.
+    /// A description such as `create disk 0`. It is displayed, and compared on replay.
     pub name: String,
     pub act: Act,
-    /// What takes it back; `None` if there is nothing to take back.
+    /// The action that rolls the step back; `None` if there is nothing to roll back.
     pub undo: Option<Act>,
-    /// Whether it is taken back only if the opcode is canceled. After a failure it stays.
+    /// Whether the step is rolled back only if the opcode is canceled, and not after a failure.
     pub undo_if_canceled: bool,
-    /// Whether the opcode goes on when the step fails; the failure becomes a warning.
+    /// Whether the opcode continues if the step fails. The failure becomes a warning.
     pub may_fail: bool,
-    /// For the job's log, said when the step starts: a line, or several.
+    /// One or more lines that are added to the job's log when the step starts.
     pub says: Option<String>,
-    /// From the beginning of this step on the opcode holds these locks only, in these modes; `None`
-    /// changes nothing (rows L40 to L51, L76). They must be among those held, in the same mode or a
-    /// lesser one. Others get what is given up once the beginning of the step is in the log.
+    /// The only locks that the opcode holds from the start of this step on; `None` changes nothing.
+    /// They must already be held, in the same or a stronger mode. Other jobs get the released locks
+    /// once the start of the step is in the log.
     ///
-    /// Undos run under what is left. They may touch what the opcode itself has made, which nobody
-    /// else knows by name, and what the locks that are left protect; an undo that needs more
-    /// belongs to an opcode that keeps more.
+    /// Undo actions run under the remaining locks. They may touch only what those locks protect,
+    /// and objects that the opcode created and nobody else can name. An opcode whose undo needs
+    /// more must keep more locks.
     pub keeps: Option<Vec<(LockName, LockMode)>>,
-    /// Once this step is done, or nobody can say whether it is, it and all before it stay as they
-    /// are, whatever comes: a later failure takes back only what was done after it.
+    /// Once this step has succeeded or its outcome is unknown, it and all earlier steps are final.
+    /// A later failure rolls back only the steps after it.
     pub settles: bool,
-    /// A socket at which it waits, for the job's log: programs look for it there (Q38).
+    /// The socket on which the step waits. It is written to the job's log, where programs find it.
     pub waits_at: Option<String>,
 }
 
 impl Step {
-    /// A step that says nothing, must succeed, keeps all locks, and that nothing takes back.
+    /// A step that logs nothing, must succeed, keeps all locks and has no undo action.
     #[must_use]
     pub fn new(name: impl Into<String>, act: Act) -> Self {
         Self {
@@ -191,74 +190,74 @@ impl Step {
         }
     }
 
-    /// With what takes it back.
+    /// Sets the action that rolls the step back.
     #[must_use]
     pub fn undone_by(mut self, undo: impl Into<Option<Act>>) -> Self {
         self.undo = undo.into();
         self
     }
 
-    /// With what takes it back if the opcode is canceled, and only then.
+    /// Sets an action that rolls the step back only if the opcode is canceled.
     #[must_use]
     pub fn undone_if_canceled(mut self, undo: Act) -> Self {
         self.undo_if_canceled = true;
         self.undone_by(undo)
     }
 
-    /// Its failure is a warning.
+    /// Turns a failure of the step into a warning.
     #[must_use]
     pub fn may_fail(self) -> Self {
         self.may_fail_if(true)
     }
 
-    /// Its failure is a warning, under this condition.
+    /// Turns a failure of the step into a warning if `may_fail` is true.
     #[must_use]
     pub fn may_fail_if(mut self, may_fail: bool) -> Self {
         self.may_fail = may_fail;
         self
     }
 
-    /// With a line for the job's log.
+    /// Sets the line that is added to the job's log when the step starts.
     #[must_use]
     pub fn says(self, line: impl Into<String>) -> Self {
         self.says_if(Some(line.into()))
     }
 
-    /// With a line for the job's log, if there is one.
+    /// Sets or clears the line that is added to the job's log when the step starts.
     #[must_use]
     pub fn says_if(mut self, line: Option<String>) -> Self {
         self.says = line;
         self
     }
 
-    /// With the socket at which it waits, if the log is to name one.
+    /// Sets or clears the socket that the job's log names for this step.
     #[must_use]
     pub fn waits_at_if(mut self, socket: Option<String>) -> Self {
         self.waits_at = socket;
         self
     }
 
-    /// With the locks that are kept from its beginning on.
+    /// Releases or downgrades all locks except these when the step starts.
     #[must_use]
     pub fn keeps(mut self, locks: Vec<(LockName, LockMode)>) -> Self {
         self.keeps = Some(locks);
         self
     }
 
-    /// Once done, it and all before it stay done.
+    /// Makes this step and all earlier ones final once it has succeeded.
     #[must_use]
     pub fn settles(mut self) -> Self {
         self.settles = true;
         self
     }
 
-    /// Whether it is to be taken back when its opcode fails like this.
+    /// Whether the step must be rolled back when its opcode fails with `fault`.
     #[must_use]
     pub fn is_undone_after(&self, fault: &Fault) -> bool {
         self.undo.is_some() && (!self.undo_if_canceled || fault.code == FaultCode::Canceled)
     }
 
-    /// Whether it asks scripts for leave to do the others.
+    /// Whether the step runs pre hooks, which may reject the opcode.
     #[must_use]
     pub fn asks_leave(&self) -> bool {
         let Act::Call { call, .. } = &self.act else { return false };
@@ -271,14 +270,13 @@ impl Step {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StepResult {
-    /// Done. A change of the configuration has an empty outcome.
+    /// The step succeeded. A configuration change has an empty outcome.
     Done(CallOutcome),
-    /// Failed.
     Failed(Fault),
 }
 
 impl StepResult {
-    /// With its outcome or its fault cut to the limits for a node's answer.
+    /// Truncates the outcome or the fault to the size limits for a node's answer.
     #[must_use]
     pub fn shortened(self) -> Self {
         match self {
@@ -293,9 +291,9 @@ impl StepResult {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StepRecord {
     pub step: Step,
-    /// How it ended; `None` while it is under way.
+    /// `None` while the step is running.
     pub result: Option<StepResult>,
-    /// How its undo ended; `None` while not unwound.
+    /// The result of the undo action; `None` until the step has been rolled back.
     pub undone: Option<StepResult>,
 }
 
@@ -321,9 +319,9 @@ impl StepRecord {
     }
 }
 
-/// A logical unit's decision, journalled with the first step: an encoded value that only the unit
-/// understands, from which it derives its steps again after a crash. It may hold sealed secrets, so
-/// `Debug` does not show it.
+/// A logical unit's plan, journaled with the first step. Only the logical unit can decode it, and
+/// derives its steps from it again after a crash. It may contain sealed secrets, so `Debug` does
+/// not show it.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlanRecord {
@@ -333,7 +331,7 @@ pub struct PlanRecord {
     pub plan: Vec<u8>,
     /// Revision of the configuration that was read.
     pub revision: crate::ids::Revision,
-    /// Scripts of operators that run around its steps.
+    /// The hooks that run before and after the steps.
     pub hooks: Option<Box<HookPlan>>,
 }
 

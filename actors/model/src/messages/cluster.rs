@@ -1,4 +1,4 @@
-//! What is said to `/cluster`.
+//! Messages to the cluster actor, `/cluster`.
 
 use std::time::Duration;
 
@@ -22,22 +22,22 @@ use crate::reasons::Reason;
 use crate::rpc::report::ReportEvent;
 use crate::units::{Millis, Timestamp};
 
-/// Longest wait for a change of a job in one message (row Q37 has 89 s; ours is shorter than any
-/// idle time-out of a link). A client waits longer by asking again.
+/// The longest time that one request waits for a job to change. Ganeti waits 89 s; this is shorter
+/// than any link's idle timeout. A client waits longer by asking again.
 pub const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Makes jobs. Answered when they are durable, each with its id or its refusal (Q50).
+/// Submits jobs. The reply is sent once they are durable, and has an ID or an error for each job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmitJobs {
-    /// The same id again gives the same jobs again.
+    /// Idempotency key: repeating a request returns the same jobs.
     pub request: RequestId,
     pub jobs: Vec<NewJob>,
-    /// Whether a drained queue takes them too (C9, X42).
+    /// Whether to accept the jobs even if the queue is drained.
     pub ignores_drain: bool,
 }
 
-/// Asks what a job would do; nothing is submitted, and no lock is taken. Refused as the job would
-/// be.
+/// Asks what a job would do, without submitting it or taking locks. Fails if the job would be
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanJob {
     pub job: NewJob,
@@ -47,74 +47,74 @@ pub struct PlanJob {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryTable {
     pub resource: Resource,
-    /// Columns; empty is every column there is.
+    /// The columns; empty selects all.
     pub fields: Vec<String>,
-    /// Rows by name, id or number; empty is all. A name that does not exist is a fault.
+    /// The rows, by name, UUID or number; empty selects all. An unknown name is an error.
     pub names: Vec<String>,
-    /// Of jobs: archived ones too, the newest of them. Slow: they are read from files.
+    /// For jobs, whether to include the newest archived ones. This is slow because it reads files.
     pub archived: bool,
-    /// Of these rows only those that it wants. One that asks for nothing but names asks for rows by
-    /// name where `names` has none: then each must exist.
+    /// Further restricts the rows. If `names` is empty, a filter that only lists names takes its
+    /// place, and each of those names must exist.
     pub filter: Option<Filter>,
-    /// Where to begin, if an earlier answer was only a part ([`Table::rest`]).
+    /// Where to continue after a partial answer ([`Table::rest`]).
     pub from: Option<TablePlace>,
-    /// The configuration as it was before this entry of the log. Live values are missing then.
+    /// Queries the configuration as it was before this log entry. Live values are then missing.
     pub at: Option<Revision>,
 }
 
-/// Asks for what can be asked for. Answered for each name, also for those that do not exist.
+/// Asks for field definitions. The answer covers each requested name, even an unknown one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryFields {
     pub resource: Resource,
-    /// Columns; empty is every column there is, sorted.
+    /// The field names; empty selects all, sorted.
     pub fields: Vec<String>,
 }
 
-/// The columns.
+/// The answer to [`QueryFields`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fields {
-    /// In the order asked for.
+    /// In the requested order.
     pub fields: Vec<FieldDef>,
-    /// Those that do not exist.
+    /// The requested names that do not exist.
     pub unknown_fields: Vec<String>,
 }
 
-/// Most jobs that are answered whole at once. A job with some hundred steps has 100 KiB; higher
-/// makes answers that do not fit a message, lower makes more round trips.
+/// Maximum number of full job records in one answer. A job with a few hundred steps has 100 KiB. A
+/// higher limit makes answers too large for a message; a lower one needs more round trips.
 pub const WHOLE_JOBS_MAX: usize = 100;
 
-/// Asks for whole jobs, at most [`WHOLE_JOBS_MAX`].
+/// Asks for full job records, at most [`WHOLE_JOBS_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryJobs {
-    /// Which; an unknown one is a fault.
+    /// An unknown ID is an error.
     pub jobs: Vec<JobId>,
 }
 
-/// Archives jobs that have ended (row C87). Answers for each in order.
+/// Archives finished jobs. The answer has one result for each job, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveJobs {
     pub jobs: Vec<JobId>,
 }
 
-/// Archives old jobs (row C88).
+/// Archives old jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoArchiveJobs {
-    /// Since their end; without it all that have ended.
+    /// The minimum time since a job finished; `None` archives all finished jobs.
     pub age: Option<Millis>,
 }
 
-/// What was archived.
+/// The answer to [`AutoArchiveJobs`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutoArchived {
     pub archived: u64,
-    /// How many more were old enough, when the time was over.
+    /// The number of eligible jobs that remained when the time limit was reached.
     pub left: u64,
 }
 
-/// Leaves instances that are down alone for some time, or no longer (rows S175, C25).
+/// Pauses or resumes the automatic restart of instances that are down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseWatcher {
-    /// For how long from now on; nothing ends the pause.
+    /// The length of the pause from now; `None` ends the pause.
     pub pause: Option<Millis>,
 }
 
@@ -123,31 +123,30 @@ pub struct PauseWatcher {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeQueue {
-    /// Refuses new jobs, or accepts them again (C24).
+    /// Refuses new jobs, or accepts them again.
     Drain(bool),
-    /// Adds a filter, or replaces the one with its id (C41, C45).
+    /// Adds a filter, or replaces the one with the same UUID.
     SetFilter(Box<JobFilter>),
-    /// Removes a filter (C46).
     RemoveFilter(FilterUuid),
 }
 
-/// Waits until a job differs from what is known of it, at most `wait` (Q37).
+/// Waits until a job differs from what the client already knows, for at most `wait`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitJob {
     pub job: JobId,
-    /// The state that is known.
+    /// The status that the client knows.
     pub known: Option<JobStatus>,
-    /// The last log line that is known.
+    /// The serial of the last log line that the client has.
     pub log_after: u64,
-    /// How long to wait; cut to [`WAIT_MAX`].
+    /// How long to wait; capped at [`WAIT_MAX`].
     pub wait: Millis,
 }
 
-/// What a job is like now.
+/// The answer to [`WaitJob`]: the job's current state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobChange {
     pub status: JobStatus,
-    /// Log lines after the known one.
+    /// The log lines after `log_after`.
     pub log: Vec<LogLine>,
     /// Its failure, if it failed.
     pub fault: Option<Fault>,
@@ -156,53 +155,53 @@ pub struct JobChange {
     pub waits_for: Option<WaitReason>,
 }
 
-/// Stops jobs that have not begun to act, or wait for a guest to shut down (rows C89, Q34, Q35).
-/// Answered when that is durable and, if it has an actor, when the job has ended or after
-/// [`CANCEL_WAIT`].
+/// Cancels a job that has not started executing, or that is waiting for a guest to shut down.
+/// The reply is sent once the cancellation is durable and, if the job has an actor, once the job
+/// has ended or [`CANCEL_WAIT`] has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelJob {
     pub job: JobId,
-    /// Also if it has begun to act. That is refused: see [`Canceled`].
+    /// Asks to kill a job that is already executing. This is refused; see [`Canceled`].
     pub kill: bool,
 }
 
-/// How long the answer to [`CancelJob`] waits for the end of the job. A job that waits for locks
-/// ends at once, one that asks its nodes ends when they have answered, which takes them up to ten
-/// seconds. Lower reports such a job as not canceled yet; higher outlasts a client's patience.
+/// How long the answer to [`CancelJob`] waits for the job to end. A job that waits for locks ends
+/// at once, and one that queries its nodes ends when they answer, within ten seconds. A lower value
+/// reports such a job as not canceled yet; a higher one exceeds the client's timeout.
 pub const CANCEL_WAIT: Duration = Duration::from_secs(12);
 
-/// What became of a [`CancelJob`].
+/// The outcome of a [`CancelJob`].
 ///
-/// There is no kill of a job that acts: Ganeti kills its process and leaves behind what it had
-/// done. Here a job has no process; whoever carries it on does so from its journal, to its end or
-/// back to its beginning.
+/// An executing job cannot be killed. Ganeti kills the job's process and leaves partial changes
+/// behind. A Gantry job has no process: any actor that takes it over uses its journal to either
+/// finish it or roll it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Canceled {
-    /// It had not left the queue and never will.
+    /// The job was still queued and will never start.
     Dequeued,
-    /// It waited, for locks or for its nodes, and has ended.
+    /// The job was waiting for locks or for its nodes, and has ended.
     Stopped,
-    /// It waited for a guest to shut down, and has ended. What became of the guest, for people.
+    /// The job was waiting for a guest to shut down, and has ended. The text describes the guest.
     GaveUp(String),
-    /// It acts and goes on; of its opcodes none will begin after the present one.
+    /// The job is executing. It finishes its current opcode but starts no further one.
     Acts,
-    /// It had ended before it could be stopped.
+    /// The job ended before it could be stopped.
     EndedAs(JobStatus),
-    /// It has been told to stop and has not done so yet.
+    /// The job has been told to stop but has not done so yet.
     NotYet(JobStatus),
-    /// There was nothing to stop: it had ended before anybody asked.
+    /// The job had already ended when the request arrived.
     Over,
 }
 
 impl Canceled {
-    /// Whether it is as was wished, in Ganeti's eyes.
+    /// Whether Ganeti would report this outcome as a success.
     #[must_use]
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Dequeued | Self::Stopped | Self::GaveUp(_))
     }
 
-    /// What Ganeti says, with what it does not know.
+    /// Ganeti's message for the outcome, extended with details that Ganeti lacks.
     #[must_use]
     pub fn text(&self, job: JobId) -> String {
         match self {
@@ -219,40 +218,37 @@ impl Canceled {
     }
 }
 
-/// Changes the urgency of those opcodes of a job that have not begun to act (rows C93, Q31). If it
-/// waits for locks, its place in their queues changes with it (L63).
+/// Changes the priority of a job's opcodes that have not started executing. If the job is waiting
+/// for locks, its position in the lock queues changes too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeJobPriority {
     pub job: JobId,
-    /// The new urgency, -20 to 19; lower is more urgent.
+    /// From -20 to 19; lower is more urgent.
     pub priority: i8,
 }
 
-/// What became of a [`ChangeJobPriority`].
+/// The outcome of a [`ChangeJobPriority`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PriorityChanged {
-    /// Changed.
     Done {
-        /// The urgency that its pending opcodes have now.
+        /// The new priority of the pending opcodes.
         priority: i8,
     },
-    /// It acts on its last opcode; nothing is pending.
+    /// The job is executing its last opcode.
     NothingPending,
-    /// It is being canceled.
     Canceling,
-    /// It has ended.
     Finished,
 }
 
 impl PriorityChanged {
-    /// Whether it is as was wished.
+    /// Whether the priority was changed.
     #[must_use]
     pub fn is_success(self) -> bool {
         matches!(self, Self::Done { .. })
     }
 
-    /// What Ganeti says.
+    /// Ganeti's message for the outcome.
     #[must_use]
     pub fn text(self, job: JobId) -> String {
         match self {
@@ -266,73 +262,68 @@ impl PriorityChanged {
     }
 }
 
-/// The log has something new of a job that its actor did not put there: it was asked to stop, or
-/// is urgent in another way. Said to `/job/<id>`; what it is, the actor reads in the state.
+/// Notifies `/job/<id>` that its job was canceled or had its priority changed. The actor reads the
+/// details from the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTouched {}
 
-/// Asks for the cluster itself.
+/// Asks for a [`ClusterInfo`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryCluster {
-    /// Its settings as they were before this entry of the log.
+    /// Returns the settings as they were before this log entry.
     pub at: Option<Revision>,
 }
 
-/// The cluster itself.
+/// The configuration and status of the cluster as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {
     pub cluster: Cluster,
     pub master: Node,
-    /// Its group, for the name.
+    /// The master's group, so that clients can show its name.
     pub groups: Vec<NodeGroup>,
-    /// Present reign.
     pub reign: ReignId,
-    /// Present revision.
     pub revision: Revision,
     /// Version of the program that answers.
     pub software_version: String,
-    /// `x86_64` and the like, of the master.
+    /// The master's architecture, such as `x86_64`.
     pub architecture: String,
-    /// What else has a version.
     pub versions: Versions,
-    /// Where the state level is, and who keeps it there.
     pub level: LevelStanding,
-    /// Who holds the log.
+    /// The Raft members.
     pub holders: LogHolders,
-    /// Where the address of the master is.
     pub master_ip: MasterIpStanding,
-    /// Nodes from which a new master still expects the first report, by name: nobody knows yet what
-    /// they have and run.
+    /// The names of nodes that have not yet reported to a new master, so their resources and
+    /// guests are still unknown.
     pub unheard: Vec<String>,
     /// Disks that belong to no instance, each with the names of its nodes.
     pub detached: Vec<(DetachedDisk, Vec<String>)>,
 }
 
-/// What has become of the address of the master.
+/// The status of the master IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterIpStanding {
-    /// Whether the master has it.
+    /// Whether the address is up on the master.
     pub is_up: bool,
-    /// Why not, where it should, or why it is still there.
+    /// Why the address is not in its configured state.
     pub trouble: Option<String>,
 }
 
-/// Who holds the log, by name; one that the configuration does not know (any more) by id.
+/// The Raft members by name, or by UUID if they are not in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHolders {
-    /// Those of both that do not answer the master: they are off, cut off, or their disk has
-    /// failed.
+    /// Voters and learners that do not answer the master: they are off, disconnected, or their disk
+    /// has failed.
     pub silent: Vec<String>,
-    /// Master candidates without the cluster key: none of them can open the cluster's secrets.
+    /// Master candidates without the cluster key, which cannot open the cluster's secrets.
     pub keyless: Vec<String>,
-    /// Those that vote: the cluster works while more than half of them do.
+    /// The cluster works while a majority of these is available.
     pub voters: Vec<String>,
-    /// Those that get the log and do not vote.
+    /// Members that receive the log but do not vote.
     pub learners: Vec<String>,
 }
 
 impl ClusterInfo {
-    /// Ganeti's two words for the architecture: how many bits, and the machine.
+    /// The architecture as Ganeti reports it: the number of bits and the machine name.
     #[must_use]
     pub fn architecture_words(&self) -> (u32, &str) {
         let machine = self.architecture.as_str();
@@ -340,7 +331,8 @@ impl ClusterInfo {
         (if is_64 { 64 } else { 32 }, machine)
     }
 
-    /// What version control calls the sources; in Ganeti's form for releases when it was not asked.
+    /// The version control description of the build, or Ganeti's format for releases if the build
+    /// has none.
     #[must_use]
     pub fn vcs_version(&self) -> String {
         match self.versions.vcs.as_str() {
@@ -350,38 +342,38 @@ impl ClusterInfo {
     }
 }
 
-/// Versions of what the answering program speaks and writes (C15). Zero is none: the program does
-/// not have it, or is too old to say.
+/// The versions of the protocols and formats of the answering program. Zero means that the program
+/// lacks the feature or is too old to report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// Newest version of the protocol between nodes.
     pub protocol: u32,
-    /// The committed level of the state: which rules and variants the log and the configuration
-    /// may contain. It rises only when every holder of the log supports it.
+    /// The committed state level, which determines the rules and variants that the log and the
+    /// configuration may contain. It rises only when every Raft member supports the next one.
     pub configuration: u32,
-    /// Interface of OS definitions. Zero: no OS scripts are run yet, images are copied.
+    /// The version of the OS interface.
     pub os_api: u32,
-    /// Interface of exports. Zero: there are none yet.
+    /// The version of the export format.
     pub export: u32,
-    /// The name that version control has for the sources of the build; empty if nobody said it.
+    /// The version control description of the build; empty if it was not recorded.
     pub vcs: String,
 }
 
-/// Asks what is wrong with the cluster (row C10).
+/// Asks for the problems of the cluster, as `gnt-cluster verify` does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryHealth {
-    /// Only this group, and not the cluster's configuration.
+    /// Checks only this group, and not the cluster's configuration.
     pub group: Option<crate::names::GroupName>,
 }
 
-/// Looks for a pattern in the tags of everything (row C23).
+/// Searches the tags of all objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchTags {
-    /// Found anywhere in a tag.
+    /// May match anywhere in a tag.
     pub pattern: Pattern,
 }
 
-/// A tag, and whose it is.
+/// A matching tag and the object that has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FoundTag {
     /// Ganeti's path of the object: `/cluster`, `/nodes/node1.example`.
@@ -393,26 +385,25 @@ pub struct FoundTag {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryActors {}
 
-/// Makes a one-time token for a node.
+/// Issues a one-time join token for a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenIssue {
-    /// For the node of this name; must be free, unless the node comes again.
+    /// Must be unused, unless the node is being re-added.
     pub node_name: NodeName,
-    /// How long it is good.
+    /// How long the token is valid.
     pub valid: Millis,
-    /// What the node is to be like.
     pub terms: NodeTerms,
-    /// The node is in the cluster and is to come again, with an empty disk or on another machine;
-    /// this changes of it, the rest stays.
+    /// Set to re-add an existing node, with an empty disk or on another machine. This change is
+    /// applied to the node, and its other settings stay.
     pub readd: Option<Box<NodeChange>>,
-    /// Urgency of the job that will add the node.
+    /// The priority of the job that will add the node.
     pub priority: i8,
-    /// Who asks for the node and why: goes into that job.
+    /// The reason trail of that job.
     pub reason: Vec<Reason>,
 }
 
 impl TokenIssue {
-    /// For a node of which nothing else is said.
+    /// A request for a new node with default options.
     #[must_use]
     pub fn new(node_name: NodeName, valid: Millis) -> Self {
         let terms = NodeTerms::default();
@@ -426,11 +417,10 @@ impl TokenIssue {
 pub struct TokenIssued {
     /// To be given to `gantry join`. The only place where the secret exists.
     pub token: String,
-    /// From then on it is refused.
     pub expires: Timestamp,
-    /// Where the node was reached before, if it is in the cluster.
+    /// The node's previous address, if it is already in the cluster.
     pub address: Option<String>,
-    /// Whether an earlier token for the same node is refused from now on.
+    /// Whether this token has invalidated an earlier one for the same node.
     pub replaces: bool,
 }
 
@@ -443,74 +433,73 @@ pub struct Join {
     /// Certificate request, DER: carries the public key.
     #[serde(with = "serde_bytes")]
     pub csr: Vec<u8>,
-    /// Where its daemon will listen, `host:port`.
+    /// Where the joining node's daemon will listen, `host:port`.
     pub address: String,
-    /// Whether nobody has said so: a node that is in the cluster then keeps its address.
+    /// Whether the operator gave no address. A re-added node then keeps its old one.
     pub is_address_guessed: bool,
-    /// Which state levels its program knows.
+    /// The state levels that the node's program supports.
     pub levels: Levels,
-    /// The node whose state is in its directory already, and its cluster. As long as that node is
-    /// in a cluster, only a token by which it comes again is taken from it.
+    /// The cluster and node whose state is already in the data directory. While that node is a
+    /// cluster member, only a token that re-adds it is accepted.
     pub keeps: Option<(ClusterUuid, NodeUuid)>,
     /// See [`Node::cpu_level`](crate::config::Node::cpu_level).
     pub cpu_level: u8,
 }
 
-/// Welcome.
+/// The answer to a successful [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// The cluster, with its authority's certificate.
+    /// The cluster, including its CA certificate.
     pub cluster: Cluster,
     pub node: NodeUuid,
     pub node_name: NodeName,
-    /// Where its daemon is to listen, `host:port`.
+    /// Where the node's daemon must listen, `host:port`.
     pub address: String,
-    /// Its certificate chain, DER, its own first.
+    /// The node's certificate chain, DER, leaf first.
     pub chain: Vec<Vec<u8>>,
     /// The master, to report to.
     pub master: Node,
-    /// It is a candidate: it holds the log from its first start on.
+    /// Whether the node is a candidate, and so a Raft member from its first start on.
     pub hold_log: bool,
-    /// Whom it must not obey.
     pub distrust: Distrust,
 }
 
-/// How long a candidate may take to become the master. An election takes a second; a candidate that
-/// has to get the log first needs the rest, and lower would refuse it. Higher keeps people waiting
-/// for a node that is off.
+/// How long a candidate may take to become the master. An election takes a second; the rest is for
+/// a candidate that must first catch up with the log. A higher value keeps operators waiting for a
+/// node that is off.
 pub const FAILOVER_WAIT: Duration = Duration::from_secs(20);
 
-/// Makes a candidate the master. Asked of a master that is this node already, it is done. Another
-/// one hands over and is then not the master any more, so that whoever asks again is told.
+/// Makes a candidate the master. Succeeds at once if the receiver is that node. Any other master
+/// hands over and is then no longer the master, so the client learns the result by asking again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterFailover {
     pub to: NodeUuid,
 }
 
-/// Asks for a piece of the whole state, as it is written to a file.
+/// Asks for a chunk of the exported state, in the format of the export file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportState {
-    /// Of which revision, as the first piece has said; `None` begins.
+    /// The revision that the first chunk reported; `None` starts a new export.
     pub revision: Option<u64>,
-    /// Where the piece begins.
+    /// The byte offset of the chunk.
     pub offset: u64,
 }
 
-/// A piece of the whole state.
+/// A chunk of the exported state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatePiece {
     pub revision: u64,
-    /// Bytes of all pieces.
+    /// The size of the whole export.
     pub size_bytes: u64,
     #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
 }
 
-/// What happened on a node.
+/// A batch of events that a node reports to the master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub node: NodeUuid,
-    /// Which run of its daemon.
+    /// Identifies the current run of the node's daemon.
     pub boot: BootId,
     /// Number of the first event; events are numbered from 0 in each run.
     pub first: u64,
@@ -523,9 +512,9 @@ pub struct Report {
 pub enum ReportAck {
     /// The event with this number.
     Next(u64),
-    /// A full report: the leader has no picture of this run.
+    /// A full report, because the leader has no observed state for this run.
     Full,
-    /// Nothing: the node is not in the cluster (any more).
+    /// Nothing, because the node is not a member of the cluster.
     NotAMember,
 }
 

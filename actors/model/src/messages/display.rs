@@ -1,5 +1,5 @@
-//! A connection to the VNC server of a guest, carried in messages, for viewers that cannot reach
-//! the node. None of them may be repeated: after a failure, connect again.
+//! Messages that tunnel a connection to a guest's VNC server, for viewers that cannot reach the
+//! node. They must not be retried: after a failure, connect again.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,20 +14,20 @@ pub struct ConnectDisplay {}
 /// A new connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DisplayLine {
-    /// Names it in the other messages.
+    /// Identifies the connection in later messages.
     pub line: u64,
     /// Only with `one_time_password`.
     pub ticket: Option<DisplayTicket>,
 }
 
-/// Takes what the server has sent; waits up to `wait` if that is nothing. The offset is always 0.
+/// Reads what the server has sent, waiting up to `wait` for data. The reply's offset is always 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadDisplay {
     pub line: u64,
     pub wait: Millis,
 }
 
-/// Sends bytes to the server. None close the connection.
+/// Sends bytes to the server. An empty write closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteDisplay {
     pub line: u64,

@@ -1,4 +1,4 @@
-//! What has happened in a cluster, and who caused it.
+//! Cluster events and their authors.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::opcodes::JobStatus;
 use crate::transitions::TransitionCause;
 use crate::units::Timestamp;
 
-/// Most events in one answer. Lower cuts what people ask for, higher may not fit a message.
+/// Maximum number of events in one answer. A higher limit might not fit into a message.
 pub const EVENTS_MAX: usize = 2_000;
 
 /// The source of the entry in a reason trail that names the user of a command.
@@ -43,20 +43,20 @@ impl std::fmt::Display for Author {
     }
 }
 
-/// Something that has happened.
+/// An entry in the cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub at: Timestamp,
     pub what: Happening,
 }
 
-/// What it was.
+/// The kind of an event, with its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Happening {
     /// The configuration has changed.
     Change {
-        /// The entry of the log that changed it.
+        /// The log entry that made the change.
         revision: Revision,
         author: Author,
         changes: Vec<PlannedChange>,
@@ -70,30 +70,30 @@ pub enum Happening {
 /// Asks for the latest changes of the configuration and of guests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryHistory {
-    /// Only those of objects with this name, or with a name that begins with it and a dot.
+    /// Selects objects with this name, or whose name starts with it followed by a dot.
     pub object: Option<String>,
-    /// How many; at most [`EVENTS_MAX`].
+    /// Maximum number of events; at most [`EVENTS_MAX`].
     pub limit: u32,
 }
 
 /// How far a client has followed the events. Valid for every master of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventCursor {
-    /// Records of the history that were seen.
+    /// The number of history records that the client has seen.
     pub position: u64,
     pub last_job: JobId,
     /// Jobs whose end has not been seen.
     pub unfinished: Vec<JobId>,
 }
 
-/// Asks for what has happened since an earlier answer.
+/// Asks for the events since an earlier answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryNews {
     /// `None` only asks for a cursor.
     pub after: Option<EventCursor>,
 }
 
-/// What has happened since.
+/// A batch of events, and the cursor from which to continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct News {
     /// Oldest first.

@@ -1,20 +1,20 @@
-//! What people ask a node about its inside: the last turns of its actors, its connections.
+//! Debugging queries to a node: the last turns of its actors, and its connections.
 
 use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
 use crate::units::Timestamp;
 
-/// Most turns in one answer: all that 300 actors remember. Lower cuts what led to a fault, higher
-/// makes an answer that nobody reads.
+/// Maximum number of turns in one answer: as many as 300 actors record. A lower limit could hide
+/// what led to a fault; a higher one makes the answer too long to read.
 pub const FLIGHT_ROWS_MAX: u32 = 10_000;
 
 /// Asks a node for the last turns of its actors, newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryFlight {
-    /// Only those of the actor at this path.
+    /// Selects the actor at this path.
     pub path: Option<String>,
-    /// So many at most; no more than [`FLIGHT_ROWS_MAX`].
+    /// Maximum number of turns; at most [`FLIGHT_ROWS_MAX`].
     pub limit: u32,
 }
 
@@ -37,7 +37,7 @@ pub struct QueryLinks {}
 /// The connections of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTable {
-    /// What time it is there.
+    /// The current time on the node.
     pub now: Timestamp,
     /// One row for each connected peer, by its id.
     pub rows: Vec<LinkRow>,
@@ -46,29 +46,27 @@ pub struct LinkTable {
 /// A connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRow {
-    /// Id of the peer; a command has one of its own for each connection.
+    /// The peer's ID. A CLI command has a new one for each connection.
     pub peer: String,
     pub role: String,
     /// Where its packets come from.
     pub address: String,
-    /// The version of the protocol that both speak.
+    /// The negotiated protocol version.
     pub version: u16,
-    /// What has gone over it, where the link counts.
+    /// `None` if the link keeps no statistics.
     pub counts: Option<LinkCounts>,
 }
 
-/// What has gone over a connection.
+/// Traffic statistics of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkCounts {
-    /// Since when it stands.
+    /// When the connection was established.
     pub since: Timestamp,
-    /// The time to the peer and back, in microseconds.
+    /// The round-trip time, in microseconds.
     pub rtt_us: u64,
-    /// Bytes sent.
     pub sent_bytes: u64,
-    /// Bytes received.
     pub received_bytes: u64,
-    /// Packets of ours that were lost.
+    /// Sent packets that were lost.
     pub lost_packets: u64,
     /// Streams that messages have used so far; more than two mean that some broke.
     pub streams: u64,

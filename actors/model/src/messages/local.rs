@@ -1,8 +1,8 @@
-//! What is said to `/local`, the break-glass desk of one node: it acts on the guests of its own
-//! machine when no master can. What was done there is told to the master afterwards.
+//! Messages to `/local`, the actor for local overrides. It controls the guests of its own machine
+//! when no master can, and reports its actions to the master afterwards.
 //!
-//! Deliberately absent: any way to another machine. These messages are taken only from a process
-//! of the same machine (`Access::ReadHere`, `Access::OperateHere`).
+//! The actor accepts messages only from processes on the same machine (`Access::ReadHere`,
+//! `Access::OperateHere`), and gives no access to other machines.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,11 +18,11 @@ use crate::units::{Millis, Timestamp};
 /// Asks a node which guests run or are known there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLocalGuests {
-    /// Whether to look for the master as well, which takes seconds where there is none.
+    /// Whether to also check that the master is reachable. This takes seconds if it is not.
     pub look_for_master: bool,
 }
 
-/// The guests of a node, as it knows them by itself.
+/// The guests of a node, according to the node alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalGuests {
     pub node: NodeName,
@@ -36,14 +36,14 @@ pub struct LocalGuests {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MasterSeen {
-    /// It answers, and most holders of the log confirm it.
+    /// The master answers, and a majority of the Raft members confirms it.
     Reachable { master: NodeName },
-    /// Nobody answers, or whoever does leads nothing any more.
+    /// No master answers, or the node that answers is no longer the leader.
     Unreachable {
-        /// Why, for people.
+        /// A human-readable explanation.
         reason: String,
     },
-    /// Nobody wanted to know.
+    /// The request did not ask for the check.
     NotAsked,
 }
 
@@ -52,36 +52,35 @@ pub enum MasterSeen {
 pub struct LocalGuest {
     pub instance: InstanceUuid,
     pub name: InstanceName,
-    /// By what it is run.
     pub hypervisor: HypervisorKind,
-    /// What it does; none if it does not run.
+    /// `None` if the guest is not running.
     pub state: Option<GuestState>,
-    /// Why it cannot be said what it does.
+    /// Why the guest's state could not be determined.
     pub unreadable: Option<String>,
-    /// The start that it comes from, or came from last.
+    /// The epoch of the guest's current or last start.
     pub epoch: RunEpoch,
-    /// When that start was begun here, where the node knows it.
+    /// When that start began on this node, if known.
     pub since: Option<Timestamp>,
-    /// Whether the node knows enough of it to start it again.
+    /// Whether the node has enough information to start the guest again.
     pub startable: bool,
 }
 
-/// Stops a guest without the master: asks it, waits, then kills it.
+/// Stops a guest without the master: requests a shutdown, waits, then kills it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopLocally {
     pub instance: InstanceUuid,
     /// How long to wait before killing it; 0 kills at once.
     pub timeout: Millis,
-    /// Also while the master is reachable.
+    /// Proceeds even if the master is reachable.
     pub force: bool,
 }
 
-/// Starts a guest again as this node started it last, without the master: under the same run epoch,
-/// because only the log gives a new one.
+/// Repeats this node's last start of a guest, without the master. It reuses the run epoch, because
+/// only the log can issue a new one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartLocally {
     pub instance: InstanceUuid,
-    /// Also while the master is reachable.
+    /// Proceeds even if the master is reachable.
     pub force: bool,
 }
 
@@ -89,7 +88,6 @@ pub struct StartLocally {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadLocalConsole {
     pub instance: InstanceUuid,
-    /// From where, and how long to wait.
     pub read: ReadConsole,
 }
 
@@ -100,31 +98,30 @@ pub struct WriteLocalConsole {
     pub write: WriteConsole,
 }
 
-/// Most acts that a node keeps, the newest. Somebody types each of them; lower forgets the
-/// beginning of a long night before a master has heard of it, higher makes a report longer than
-/// people read.
+/// How many of the newest local overrides a node keeps. Each is typed by an operator. A lower limit
+/// could drop some during a long outage, before a master has learned of them; a higher one makes
+/// the report too long to read.
 pub const LOCAL_ACTS_MAX: u64 = 100;
 
-/// What was done to a guest on its node, past the master. Durable there before it is done.
+/// A start or stop of a guest without the master. The node persists it before executing it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalAct {
-    /// Counts the acts of this node.
+    /// A sequence number, per node.
     pub number: u64,
-    /// When it was begun, by the clock of the node.
+    /// When the action began, by the node's clock.
     pub at: Timestamp,
     pub kind: LocalActKind,
     pub instance: InstanceUuid,
     pub name: InstanceName,
-    /// To the guest of which start.
+    /// The run epoch of the affected guest.
     pub epoch: RunEpoch,
     /// Whether it was done although the master was reachable.
     pub forced: bool,
-    /// How it ended.
     pub end: LocalActEnd,
 }
 
 impl LocalAct {
-    /// With a short reason if it has failed.
+    /// Truncates the reason of a failure to the size limit.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         if let LocalActEnd::Failed(reason) = &mut self.end {
@@ -134,49 +131,45 @@ impl LocalAct {
     }
 }
 
-/// What can be done past the master.
+/// The actions that are possible without the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LocalActKind {
-    /// Its guest was started.
     Start,
-    /// Its guest was stopped.
     Stop,
 }
 
-/// How an act ended.
+/// The outcome of a local override.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LocalActEnd {
-    /// It has not; or the daemon died meanwhile, and the guest alone tells.
+    /// Still running, or interrupted by a daemon crash. Only the guest's state shows the result.
     Open,
-    /// As it should.
     Done,
-    /// Not so.
     Failed(String),
 }
 
-/// A node tells the master what was done past it, all that it has kept of that, and which guests it
+/// Reports to the master all local overrides that a node has kept, and the guests that the node
 /// could start again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportLocal {
     pub node: NodeUuid,
-    /// What was done, oldest first.
+    /// Oldest first.
     pub acts: Vec<LocalAct>,
-    /// The last start of each instance that the node keeps.
+    /// The epoch of each instance whose last start the node has stored.
     pub known: Vec<(InstanceUuid, RunEpoch)>,
 }
 
-/// What the node is to forget.
+/// The answer to [`ReportLocal`]: the stored starts that the node must delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalReported {
-    /// The master's reign; one older than the highest seen makes a node forget nothing.
+    /// The node deletes nothing if this term is older than the highest that it has seen.
     pub reign: ReignId,
-    /// Those of `known` whose instance is not at home there any more.
+    /// The entries of `known` whose instance no longer belongs to the node.
     pub left: Vec<(InstanceUuid, RunEpoch)>,
 }
 
-/// Asks the master whether it can act: it answers when most holders of the log confirm it.
+/// Asks the master whether it has a quorum. It answers once a majority of Raft members confirms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmMaster {}
 

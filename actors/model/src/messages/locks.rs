@@ -1,4 +1,4 @@
-//! What is said to `/locks`, by job actors.
+//! Messages from job actors to the lock actor, `/locks`.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +6,14 @@ use crate::errors::Fault;
 use crate::ids::{JobAttempt, JobId};
 use crate::jobs::locks::{LockChange, LockMode, LockName, LockRow};
 
-/// Asks for a set of locks, all or nothing (L10). Answered when they are granted; withdrawn by
-/// [`ReleaseLocks`].
+/// Requests a set of locks, all or nothing. The reply is sent when they are granted.
+/// [`ReleaseLocks`] withdraws the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireLocks {
     pub job: JobId,
-    /// Which placement of it; an older one is refused.
+    /// A request from an older attempt is refused.
     pub attempt: JobAttempt,
-    /// Urgency; lower is more urgent.
+    /// Lower is more urgent.
     pub priority: i8,
     /// What to hold, change or release, in the global order.
     pub changes: Vec<(LockName, LockChange)>,
@@ -26,14 +26,14 @@ pub struct LocksGranted {
     pub held: Vec<(LockName, LockMode)>,
 }
 
-/// Gives up everything, held and asked for. Said only after the release is committed.
+/// Releases all of a job's locks and pending requests. Sent only after the release is committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseLocks {
     pub job: JobId,
 }
 
-/// Asks for the lock table. Whoever may only look asks the cluster actor for a list of locks: it
-/// passes on one question at a time, so that readers cannot keep jobs waiting for their locks.
+/// Asks for the lock table. Read-only clients ask the cluster actor instead. It forwards one query
+/// at a time, so that readers cannot delay jobs that wait for locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLocks {}
 

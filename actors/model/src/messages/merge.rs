@@ -1,7 +1,7 @@
-//! Merging one cluster into another (row C258).
+//! Messages that merge one cluster into another.
 //!
 //! The old cluster hands everything over, the new one adds it, and then each node joins the new
-//! one. These are no jobs, because readers see jobs and the [`Holdings`] contain secrets.
+//! one. These steps are not jobs, because readers can see jobs and [`Holdings`] contains secrets.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::params::PrivateParams;
 
 const PENDING: &str = "gantry:merge:";
 
-/// Whether it is one of the [`MergeTags`] that an unfinished merge has.
+/// Whether `tag` is one of the [`MergeTags`] that mark an unfinished merge.
 pub fn is_merge_tag(tag: impl AsRef<str>) -> bool {
     tag.as_ref().starts_with(PENDING)
 }
@@ -30,12 +30,12 @@ pub struct MergeTags {
     pub candidate: String,
     /// Also on such an instance, if it was running.
     pub was_up: String,
-    /// On the new cluster from when it has added the objects, for good.
+    /// Set permanently on the new cluster once it has added the objects.
     pub added: String,
 }
 
 impl MergeTags {
-    /// Those for the objects of this old cluster.
+    /// The tags for merging the old cluster `cluster`.
     #[must_use]
     pub fn of(cluster: ClusterUuid) -> Self {
         let pending = format!("{PENDING}{cluster}");
@@ -66,7 +66,7 @@ pub struct Holdings {
     pub nodes: Vec<Node>,
     pub instances: Vec<Instance>,
     pub detached: Vec<DetachedDisk>,
-    /// What its log knows about mirrored disks.
+    /// The replica records of mirrored disks.
     pub replicas: Vec<(crate::ids::DiskUuid, crate::config::replicas::ReplicaSet)>,
     pub repositories: Vec<Repository>,
     /// Private defaults of OS parameters, by OS.
@@ -81,12 +81,12 @@ pub struct HandOver {
     pub successor: Successor,
     /// The revision of the [`Holdings`] that the successor has checked.
     pub expected: Revision,
-    /// All instances with their last epochs, as read before they were shut down. Every start raises
-    /// an epoch, so equal ones prove that no guest runs.
+    /// All instances with their latest epochs, as read before they were shut down. Every start
+    /// raises the epoch, so unchanged epochs prove that no guest is running.
     pub epochs: Vec<(InstanceUuid, RunEpoch)>,
 }
 
-/// What becomes of a node group whose name both clusters have.
+/// How to handle a node group whose name exists in both clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SameGroups {
@@ -100,9 +100,9 @@ pub enum SameGroups {
 /// and its instances are stopped; both have [`MergeTags`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
-    /// Unless this is a dry run, they must have been handed over to this cluster.
+    /// Unless this is a dry run, the old cluster must have handed these over to this cluster.
     pub holdings: Box<Holdings>,
-    /// `None` makes such a group a conflict.
+    /// If `None`, a group name that exists in both clusters is a conflict.
     pub groups: Option<SameGroups>,
     /// Whether defaults that differ are conflicts; otherwise they are warnings.
     pub is_strict: bool,
@@ -112,15 +112,16 @@ pub struct Merge {
 /// The answer to [`Merge`], in sentences for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergeReport {
-    /// If there is any, nothing was added.
+    /// If there are any, nothing was added.
     pub conflicts: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-/// Tells a node to join another cluster. It answers first; if the token fails, it stays in its own.
+/// Tells a node to join another cluster. The node answers first, and stays in its current cluster
+/// if the token is rejected.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveToCluster {
-    /// A token with which the other cluster adds this node again.
+    /// A token for re-adding this node to the other cluster.
     pub token: String,
 }
 

@@ -1,5 +1,4 @@
-//! The messages of a cluster: what is said to `/cluster`, `/locks`, `/node/<uuid>` and
-//! `/instance/<uuid>`.
+//! The messages that a cluster's actors accept, and the paths of those actors.
 
 mod cluster;
 mod display;
@@ -75,13 +74,13 @@ pub fn locks_path() -> ActorPath {
     crate::rpc::calls::path("/locks")
 }
 
-/// `/local`: on every node its own break-glass desk.
+/// `/local`: the actor for local overrides, on every node.
 #[must_use]
 pub fn local_path() -> ActorPath {
     crate::rpc::calls::path("/local")
 }
 
-/// `/node/<uuid>/master-ip`: what has the address of the master there, or has not.
+/// `/node/<uuid>/master-ip`: the actor that brings the master IP up and down on a node.
 #[must_use]
 pub fn master_ip_path(node: NodeUuid) -> ActorPath {
     crate::rpc::calls::path(&format!("/node/{node}/master-ip"))

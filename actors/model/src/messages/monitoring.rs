@@ -1,4 +1,4 @@
-//! What programs ask that watch a cluster: whether it has changed, and what it uses.
+//! Queries for monitoring programs: change detection and resource usage.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,9 @@ use crate::units::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryStamp {}
 
-/// While it stays the same, so do the tables of instances (except for the health of their disks),
-/// groups and networks, and which nodes answer. The resources of nodes may change.
+/// A change token, like an HTTP `ETag`. While it stays the same, so do the tables of instances
+/// (except for disk health), groups and networks, and the set of reachable nodes. The resources of
+/// nodes may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub reign: ReignId,
@@ -46,9 +47,9 @@ pub struct Usage {
     pub disk_bytes: [u64; 2],
     /// Bytes received from the network, and sent.
     pub network_bytes: [u64; 2],
-    /// Busy processors between the last two measurements.
+    /// The average number of busy processors between the last two measurements.
     pub cpus: Option<f32>,
-    /// The same in the last ten minutes.
+    /// The average number of busy processors in the last ten minutes.
     pub cpus_average: Option<f32>,
 }
 
@@ -66,7 +67,7 @@ pub enum Period {
 /// guests that have left it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryUsageHistory {
-    /// `None` is the machine.
+    /// `None` selects the machine itself.
     pub instance: Option<InstanceUuid>,
     pub period: Period,
 }
@@ -77,7 +78,7 @@ pub struct UsagePoint {
     pub at: Timestamp,
     /// Busy processors.
     pub cpus: f32,
-    /// In use at the end.
+    /// Memory in use at the end of the interval.
     pub memory_bytes: f32,
     /// Bytes per second: read, and written.
     pub disk: [f32; 2],
@@ -89,7 +90,7 @@ pub struct UsagePoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryThisNode {}
 
-/// Asks the daemon of this machine for the fields of Ganeti's collector `lv` (row X184).
+/// Asks the daemon of this machine for the fields of Ganeti's collector `lv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryVolumeDetails {}
 

@@ -1,4 +1,4 @@
-//! What is said to node, instance and disk actors.
+//! Messages to node, instance and disk actors.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,20 +12,20 @@ use crate::rpc::calls::{CallOutcome, NodeCall};
 use crate::rpc::facts::{Fact, FactQuery};
 use crate::units::{Millis, Timestamp};
 
-/// A node call on its way. Sent to the path of [`NodeCall::target`].
+/// Asks a node to execute a call. Sent to the path of [`NodeCall::target`].
 ///
-/// The receiver journals the intent, acts, journals the result, answers. The same `step` again
-/// gives the recorded result again, or is resolved by the call's `recover`.
+/// The receiver journals the intent, executes the call, journals the result and answers. A repeated
+/// `step` returns the recorded result or, if there is none, is resolved by the call's `recover`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallNode {
     pub step: StepId,
-    /// The leader's reign; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
-    /// Which placement of the job; one older than seen for this job is refused.
+    /// Refused if older than the highest attempt that the node has seen for this job.
     pub attempt: JobAttempt,
-    /// All jobs below this are settled: what the journal holds of them may go.
+    /// All jobs with a lower ID are settled, so the node may delete their journal entries.
     pub settled_below: JobId,
-    /// How far the log had come. A node that holds the log elects nobody whose log is shorter.
+    /// The leader's log position. A Raft member does not vote for a node whose log is shorter.
     pub revision: Revision,
     pub call: NodeCall,
 }
@@ -33,34 +33,33 @@ pub struct CallNode {
 /// A new leader takes over a node before it resumes a job there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallReign {
-    /// The new reign; persisted before the answer.
+    /// The new master term. The node persists it before answering.
     pub reign: ReignId,
-    /// Steps whose end the leader wants to know.
+    /// The steps whose results the leader needs.
     pub steps: Vec<StepId>,
 }
 
-/// The reign is installed: nothing of an older one will be begun.
+/// Confirms the new master term: the node will start no call from an older one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReignInstalled {
-    /// What the journal knows of the steps: the result, or `None` if it is not over.
+    /// The journaled result of each step, or `None` if it has not finished.
     pub results: Vec<(StepId, Option<StepResult>)>,
 }
 
-/// The leader makes itself known, and says whether the node is to hold the log. Asked again, the
-/// node says how far it has come: one that has to change starts its actors anew, and answers
-/// nothing meanwhile.
+/// Announces the leader and tells the node whether it should be a Raft member. The leader repeats
+/// the message to poll for progress. A node whose role changes restarts its actors, and does not
+/// answer in the meantime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowMaster {
-    /// Its reign; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
     pub master: NodeUuid,
-    /// Where its daemon listens, `host:port`.
+    /// Where the master's daemon listens, `host:port`.
     pub address: String,
     /// The address of the node itself, which an administrator may have changed.
     pub own_address: String,
-    /// Whether the node is to hold the log.
+    /// Whether the node should be a Raft member.
     pub hold_log: bool,
-    /// Whom it must not obey.
     pub distrust: Distrust,
 }
 
@@ -68,7 +67,7 @@ pub struct FollowMaster {
 /// destroys its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Depart {
-    /// The reign of the leader; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
 }
 
@@ -76,14 +75,14 @@ pub struct Depart {
 /// replicas. The answer names what it has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandDown {
-    /// The reign of the leader; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
 }
 
-/// How far a node has come with what [`FollowMaster`] wants.
+/// The answer to [`FollowMaster`]: the node's progress towards its role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHeld {
-    /// It holds the log now.
+    /// Whether the node is currently a Raft member.
     pub holds: bool,
     /// The newest cluster key that it has.
     pub key: Option<KeyGeneration>,
@@ -92,33 +91,33 @@ pub struct LogHeld {
 }
 
 impl LogHeld {
-    /// Whether it holds the log without the cluster key of that generation.
+    /// Whether the node is a Raft member that lacks the cluster key of generation `current`.
     #[must_use]
     pub fn lacks_key(&self, present: KeyGeneration) -> bool {
         self.holds && self.key < Some(present)
     }
 }
 
-/// The leader gives the node that it runs on the address of the master, for some seconds at a time:
-/// whoever is not asked again in time has it no more.
+/// Leases the master IP to the leader's own node for a few seconds. The node drops the address
+/// unless the leader renews the lease in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldMasterIp {
-    /// Its reign; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
-    /// The address. Another one that the node has is given up.
+    /// Replaces any other master IP that the node has.
     pub address: MasterIp,
     /// The name of the cluster, for scripts.
     pub cluster: String,
 }
 
-/// The node is to have no address of the master any more.
+/// Tells the node to take the master IP down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseMasterIp {
-    /// Who says so; one older than the highest seen is refused.
+    /// Refused if older than the highest master term that the node has seen.
     pub reign: ReignId,
 }
 
-/// The node has become the master: its scripts for that are to run. Answered before they have.
+/// Tells a node that has become the master to run its failover hooks. Does not wait for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterHasChanged {
     /// The name of the cluster.
@@ -142,19 +141,19 @@ pub struct ReadConsole {
     pub wait: Millis,
 }
 
-/// Changes how long the stop that is under way waits for its guest to shut down. Answered with
-/// whether there is such a stop. It begins nothing and only shortens what a step has begun, so it
-/// needs no fence and may be sent again.
+/// Shortens the time that a running stop waits for its guest to shut down. The answer tells whether
+/// there is such a stop. The message only shortens what a step has already started, so it needs no
+/// fencing and may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HastenStop {
     pub haste: Haste,
 }
 
-/// What is wanted of a stop that is under way.
+/// How to expedite a running stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Haste {
-    /// The guest is killed after this time, and never later than before.
+    /// Kills the guest after this time, or at the existing deadline if that is earlier.
     Within(Millis),
     /// The stop or the migration of this step fails at once and leaves the guest where it is.
     GiveUp(StepId),
@@ -163,25 +162,24 @@ pub enum Haste {
 /// A piece of a console's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleChunk {
-    /// Offset of the first byte; higher than asked for if older bytes are gone.
+    /// Offset of the first byte; higher than requested if older bytes have been discarded.
     pub offset: u64,
-    /// The bytes; may be none.
+    /// May be empty.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
-    /// There is no guest: nothing will come after these bytes.
+    /// The guest is gone, so no more output follows.
     pub closed: bool,
 }
 
 /// Writes to the serial console of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteConsole {
-    /// The bytes.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
-/// Asks for the display of a running guest. With `one_time_password` this makes a password, which
-/// replaces the last one.
+/// Asks for the display of a running guest. With `one_time_password` this generates a password,
+/// which replaces the previous one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenDisplay {}
 
@@ -212,24 +210,23 @@ impl std::fmt::Debug for DisplayTicket {
     }
 }
 
-/// Asks the agent in a guest for its IP addresses. A guest can claim any.
+/// Asks the guest agent for the guest's IP addresses. The answer is untrusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryGuestAddresses {}
 
-/// A live actor, for people.
+/// Statistics of a live actor, for display.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorRow {
-    /// Node that it lives on.
+    /// The node that runs the actor.
     pub node: String,
     pub path: String,
     pub mailbox: u64,
     pub handled: u64,
     pub restarts: u64,
-    /// The slowest message kind and its microseconds.
+    /// The slowest message kind and its duration in microseconds.
     pub slowest: Option<(String, u64)>,
     /// How many of its turns have held their thread for too long.
     pub stalls: u64,
-    /// The last of them.
     pub last_stall: Option<StallRow>,
 }
 
@@ -242,7 +239,6 @@ pub struct StallRow {
     pub since: Timestamp,
     /// How long it took, or has taken so far.
     pub took: Millis,
-    /// It is over.
     pub is_over: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What nodes tell the master about their replicas of mirrored disks.
+//! Reports from nodes to the master about their replicas of mirrored disks.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::ids::{InstanceUuid, NodeUuid, Revision};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportReplicas {
     pub node: NodeUuid,
-    /// The last revision that the node had heard of before it looked.
+    /// The last revision that the node knew before it read the status of the replicas.
     pub seen_after: Revision,
     pub replicas: Vec<ReplicaStatus>,
 }
@@ -30,11 +30,11 @@ pub struct ReplicasReported {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaVerdict {
-    /// Use it: the log has what was reported.
+    /// Use it: the report is in the log.
     Recorded,
     /// Use it, and report it again: its disk is not in the configuration yet.
     Unknown,
-    /// Look again: the log has changed meanwhile.
+    /// Check it and report again: the log has changed in the meantime.
     Obsolete,
     /// Do not use it.
     Refused(Fault),

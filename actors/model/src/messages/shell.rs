@@ -1,4 +1,4 @@
-//! What administrators do on nodes where Ganeti uses ssh: run commands and copy files.
+//! Messages that run commands on nodes and copy files to them, where Ganeti uses ssh.
 //!
 //! These are not jobs. They take no locks, and neither commands nor contents reach the cluster's
 //! log, where readers could see them. Only [`RunOnce`] may be repeated.
@@ -10,27 +10,27 @@ use crate::errors::Fault;
 use crate::rpc::calls::Ran;
 use crate::units::Millis;
 
-/// Most bytes of a file in one message. Lower costs round trips, higher delays other messages.
+/// Maximum size of a file chunk. Smaller ones cost round trips; larger ones delay other messages.
 pub const FILE_PIECE_BYTES: usize = 256 * 1024;
 
 /// Runs a command line with `/bin/sh`, as the daemon's user, without input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunShell {
     pub command: String,
-    /// After this time it is killed.
+    /// The command is killed after this time.
     pub timeout: Millis,
 }
 
 /// Starts a command line that outlives the daemon, unless this run has been started before, and
-/// asks how far it is. The node remembers a run for a month, also across reboots.
+/// returns its progress. The node remembers a run for a month, even across reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunOnce {
     pub run: Uuid,
-    /// `None` only asks.
+    /// `None` only queries the progress.
     pub shell: Option<RunShell>,
 }
 
-/// What has become of a [`RunOnce`].
+/// The answer to [`RunOnce`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunProgress {
     pub state: RunState,
@@ -38,30 +38,30 @@ pub struct RunProgress {
     pub has_rebooted: bool,
 }
 
-/// How far a command is.
+/// The state of a command started by [`RunOnce`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunState {
     NotStarted,
     Running,
-    /// With the end of its output. The status is 124 if its time ran out.
+    /// Includes the tail of the output. The status is 124 after a timeout.
     Ended(Ran),
-    /// It is gone without an exit status, for example because the machine went down.
+    /// The command is gone without an exit status, for example because the machine went down.
     Interrupted,
 }
 
-/// A piece of a file. The file replaces the present one in one step, after its last piece.
+/// Uploads a chunk of a file. After the last chunk, the file atomically replaces the existing one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutFile {
     /// Absolute. Its directory must exist.
     pub path: String,
-    /// The same in all pieces. A new transfer ends an unfinished one to the same path.
+    /// The same in all chunks. A new transfer aborts an unfinished one to the same path.
     pub transfer: Uuid,
-    /// Bytes in the earlier pieces.
+    /// The number of bytes in the earlier chunks.
     pub offset: u64,
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
-    /// In the last piece: the permissions of the file.
+    /// The permissions of the file. Set only in the last chunk.
     pub mode: Option<u32>,
 }
 

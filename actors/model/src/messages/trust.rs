@@ -1,8 +1,7 @@
-//! What is said to `/cluster` about certificates, authorities and the cluster key.
+//! Messages to `/cluster` about certificates, CAs and the cluster key.
 //!
-//! Who asks is known from the connection, never from the message, so none of these but
-//! [`CertificateIssue`], [`CertificateRevoke`] and [`QueryDistrust`] may be passed on by another
-//! node.
+//! The sender is identified by its connection, never by the message. Therefore another node may
+//! forward only [`CertificateIssue`], [`CertificateRevoke`] and [`QueryDistrust`].
 
 use gantry_wire::Role;
 use serde::{Deserialize, Serialize};
@@ -11,17 +10,17 @@ use crate::config::trust::{Distrust, IssuedRecord};
 use crate::errors::Fault;
 use crate::ids::{HolderUuid, KeyGeneration, Revision};
 
-/// Which of the certificates that a node keeps.
+/// The kinds of certificates that a node stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateKind {
-    /// Its own.
+    /// The node's own certificate.
     Own,
-    /// That of the operator at its command line; only for a full candidate.
+    /// For the administrator at the node's command line. Only master candidates get one.
     Admin,
-    /// That of a reader there; only for a full candidate.
+    /// For a read-only user on the node. Only master candidates get one.
     Reader,
-    /// Of a reader that also sees serial consoles.
+    /// For a read-only user who may also read serial consoles.
     Console,
 }
 
@@ -41,32 +40,32 @@ impl CertificateKind {
     }
 }
 
-/// Asks for a certificate in place of one that a node has.
+/// Asks for a replacement of one of a node's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRenew {
     pub kind: CertificateKind,
-    /// Certificate request, DER: carries the public key and nothing else that counts.
+    /// Certificate signing request, DER. Only its public key is used.
     #[serde(with = "serde_bytes")]
     pub csr: Vec<u8>,
 }
 
-/// Asks for a certificate of an operator on another machine. Only operators may, and candidates for
-/// them; unlike the other messages here it may be passed on.
+/// Asks for a certificate for an operator on another machine. Only operators may send this, or a
+/// candidate that forwards it on their behalf.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateIssue {
     /// Any but [`CertificateKind::Own`].
     pub kind: CertificateKind,
-    /// For whom, for the log of the master.
+    /// The operator's name, for the master's records.
     pub holder: String,
     /// Certificate request, DER.
     #[serde(with = "serde_bytes")]
     pub csr: Vec<u8>,
 }
 
-/// Revokes the certificate of an operator. Done again, it changes nothing that matters.
+/// Revokes an operator's certificate. It is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRevoke {
-    /// The id in the certificate.
+    /// The holder ID in the certificate.
     pub id: HolderUuid,
 }
 
@@ -74,66 +73,61 @@ pub struct CertificateRevoke {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryCertificates {}
 
-/// One of them.
+/// A row in the answer to [`QueryCertificates`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRow {
-    /// The id in it.
+    /// The holder ID in the certificate.
     pub id: HolderUuid,
-    /// What is remembered of it.
     pub record: IssuedRecord,
-    /// Whether it is refused.
     pub revoked: bool,
 }
 
-/// A certificate of an operator.
+/// The answer to [`CertificateIssue`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorCertificate {
     pub certificate: CertificateIssued,
     /// Where the master listens, `host:port`.
     pub endpoint: String,
-    /// Whom its holder must not take for a master candidate.
+    /// The nodes that the operator's client must not accept as master candidates.
     pub distrust: Distrust,
 }
 
-/// Asks whose certificates no longer mean what they say. For clients, which keep the answer beside
-/// their own.
+/// Asks for the revocation list. Clients store it next to their certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryDistrust {}
 
-/// A certificate.
+/// A newly issued certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateIssued {
-    /// The chain, DER, its own first.
+    /// The chain, DER, leaf first.
     pub chain: Vec<Vec<u8>>,
-    /// Whom the cluster believes now.
     pub trust: TrustView,
 }
 
-/// Asks whom the cluster believes. A node that asks over a connection made with a certificate of
-/// the signing authority proves by it that it has one.
+/// Asks which CAs the cluster trusts. If a node asks over a connection that uses a certificate from
+/// the signing CA, that also proves that the node has renewed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryTrust {}
 
-/// Whom the cluster believes.
+/// The CAs that the cluster trusts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrustView {
-    /// Certificates of the authorities, PEM.
+    /// The CA certificates, PEM.
     pub bundle: String,
-    /// Fingerprint of the one that signs; a certificate of another should be renewed.
+    /// The fingerprint of the signing CA. A certificate from another CA should be renewed.
     pub signing: String,
-    /// The certificates of who asks that were issued before it are revoked, and should be renewed.
+    /// The sender's certificates from before this revision are revoked, and should be renewed.
     pub revoked_before: Revision,
 }
 
-/// Asks for the cluster key, by which the secrets in the log can be opened.
+/// Asks for the cluster key, which opens the secrets in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterKeyFetch {}
 
-/// The cluster key. The only message that carries it; it prints without.
+/// The only message that carries the cluster key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterKeyHanded {
     pub generation: KeyGeneration,
-    /// Its bytes.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
 }

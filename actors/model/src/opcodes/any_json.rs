@@ -1,8 +1,8 @@
-//! Opcodes from any JSON: reading one never panics, and what is read is written as it was meant.
+//! Property tests for decoding opcodes from arbitrary JSON, which any client can submit.
 //!
-//! Goal: what stands in a submission is chosen by whoever sends it. Method: documents that look
-//! like opcodes, with fields of the right names and values of any kind, and documents of any form.
-//! PROPTEST_CASES says how many of them.
+//! Decoding must never panic, and a decoded opcode must survive a round trip. The inputs are
+//! arbitrary documents, and documents with real field names but arbitrary values. `PROPTEST_CASES`
+//! sets their number.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::{OpCode, OpRequest};
 
-/// Names of fields that opcodes have, and one that none has.
+/// The field names of all opcodes, plus an unknown one.
 static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let requests = OpCode::smallest().into_iter();
     let shown = requests.map(|op| OpRequest::from_ganeti(&op).expect("an opcode").input_fields());
@@ -23,7 +23,7 @@ static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
     names.chain(["unheard_of".to_owned()]).collect::<BTreeSet<_>>().into_iter().collect()
 });
 
-/// Values that some field takes, and others near them.
+/// Values that some field accepts, and near misses.
 fn likely_value() -> impl Strategy<Value = Value> {
     prop_oneof![
         4 => select(vec![
@@ -64,7 +64,7 @@ fn opcode_like() -> impl Strategy<Value = Value> {
     (select(op_ids), fields).prop_map(|(op_id, fields)| json!({ op_id: fields }))
 }
 
-/// An opcode of every kind that has few required fields, so that reading succeeds too.
+/// A valid opcode with at most one field changed, so that decoding often succeeds.
 fn opcode_near() -> impl Strategy<Value = Value> {
     let near = [
         json!({"OP_CLUSTER_DESTROY": {}}),
@@ -89,7 +89,8 @@ fn opcode_near() -> impl Strategy<Value = Value> {
     )
 }
 
-/// Reads it as an opcode; what is one survives both encodings, and can be named and summarised.
+/// Decodes `document` and returns whether it is an opcode. An opcode must survive a round trip
+/// through both encodings, and its accessors must work.
 fn check(document: &Value) -> Result<bool, TestCaseError> {
     let read =
         catch_unwind(AssertUnwindSafe(|| serde_json::from_value::<OpCode>(document.clone())));
@@ -130,7 +131,7 @@ proptest! {
     }
 }
 
-/// Without it the properties could hold because nothing is ever read.
+/// Without this test, the properties could hold because no document is ever decoded.
 #[test]
 fn documents_that_are_opcodes_are_read() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();

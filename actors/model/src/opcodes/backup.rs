@@ -8,12 +8,12 @@ use crate::names::{InstanceName, NodeName};
 use crate::units::Seconds;
 
 opcode! {
-    /// Writes the disks and the description of an instance to a directory of a node (O60).
+    /// Writes the disks and the description of an instance to a directory of a node.
     BackupExport(instance_name) {
         instance_name: InstanceName as Existing,
         /// The node that keeps the export.
         target_node: NodeName as Existing,
-        /// `none`, or one of the cluster's compression tools, for the way to that node.
+        /// `none`, or one of the cluster's compression tools, for the transfer to that node.
         compress: String = "none".to_owned(),
         /// Shut the guest down until its disks are captured.
         shutdown: bool = true,
@@ -31,9 +31,9 @@ opcode! {
         include_private: bool,
         /// Boot the cluster's zeroing image on the disks first.
         zero_free_space: bool,
-        /// How long that may take, whatever the size of the disks.
+        /// The time allowed for zeroing, independent of the size of the disks.
         zeroing_timeout_fixed: Option<Seconds>,
-        /// How much longer it may take for each MiB of them.
+        /// The additional time allowed for each MiB of the disks.
         zeroing_timeout_per_mib: Option<Seconds>,
     }
     only {
@@ -44,16 +44,16 @@ opcode! {
 }
 
 opcode! {
-    /// Offers an instance that is marked offline to another cluster, or withdraws the offer (O59).
-    /// The result has the keys of a [handshake](crate::config::exports::HANDSHAKE) except for the secret,
-    /// and the instance's `serial`.
+    /// Offers an instance that is marked offline to another cluster, or withdraws the offer. The
+    /// result has the keys of a [handshake](crate::config::exports::HANDSHAKE) except for the
+    /// secret, and the instance's `serial`.
     BackupPrepare(instance_name) {
         instance_name: InstanceName as Existing,
         /// Has the key `secret`, which the other cluster must know. Empty withdraws the offer.
         offer: crate::params::PrivateParams as Private,
         /// Fail if the instance no longer has this serial, because it was started or changed.
         serial: Option<u64>,
-        /// Only its description is offered or withdrawn, for a dry run there. It may be running.
+        /// Offer or withdraw only the description, for a dry run. The instance may be running.
         preview: bool,
         /// An offer marks the instance offline, which it must not be yet, so that only one move
         /// can own the mark. A withdrawal removes the mark.
@@ -65,7 +65,7 @@ opcode! {
 }
 
 opcode! {
-    /// Removes the export of an instance from all nodes (O61).
+    /// Removes the export of an instance from all nodes.
     BackupRemove(instance_name) {
         /// The instance need not exist any more.
         instance_name: InstanceName,
@@ -73,14 +73,14 @@ opcode! {
 }
 
 opcode! {
-    /// Lists exports as pairs of a node's and an instance's name (X57). Ganeti uses a query.
+    /// Lists exports as pairs of a node's and an instance's name. Ganeti uses a query.
     BackupQuery {
-        /// The nodes to ask; all if there are none.
+        /// The nodes to ask. If empty, all.
         nodes: Vec<NodeName> as Existing,
     }
 }
 
-/// Where the content of a new instance comes from (O104).
+/// Where the content of a new instance comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]

@@ -11,20 +11,20 @@ use crate::names::ClusterName;
 use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
 
 opcode! {
-    /// Ends the cluster: refused while it has instances or other nodes than the master (O2, C7).
+    /// Destroys the cluster. Refused while it has instances, or nodes other than the master.
     #[derive(Default)]
     ClusterDestroy {}
 }
 
 opcode! {
-    /// Replaces the certificates of nodes and, if wanted, the authority that signs them (O16,
-    /// C27). Nodes that are off renew by themselves when they come back.
+    /// Replaces the certificates of nodes and, optionally, the CA that signs them. Nodes that are
+    /// off renew automatically when they come back.
     #[derive(Default)]
     ClusterRenewCrypto {
         /// New keys and certificates for all nodes, the operator and the reader.
         node_certificates: bool,
-        /// A new authority, which takes new certificates for all. Ganeti makes its cluster
-        /// certificate outside of the opcode, with the daemons stopped; here nothing is stopped.
+        /// A new CA, which implies new certificates for everyone. Unlike in Ganeti, no daemon is
+        /// stopped for this.
         cluster_certificate: bool,
         /// Refused: there are no ssh keys.
         renew_ssh_keys: bool,
@@ -34,64 +34,63 @@ opcode! {
         ssh_key_bits: Option<u32>,
         /// More lines in the job's log.
         verbose: bool,
-        /// Taken and without effect: what it does is in the journal of the job.
+        /// Accepted and ignored. The job's journal records every step.
         debug: bool,
     }
 }
 
 opcode! {
-    /// Changes what the cluster is set to (O12, C12). Only what is listed here can be changed yet;
-    /// a document with another of Ganeti's fields is refused.
+    /// Changes the cluster's settings. Ganeti's fields that are not listed here are refused.
     #[derive(Default)]
     ClusterSetParams {
-        /// How many nodes should hold the log; from 1 on. A larger pool is filled at once, a
-        /// smaller one is left as it is.
+        /// The number of master candidates, at least 1. A pool that is too small is filled at once;
+        /// surplus candidates are not demoted.
         candidate_pool_size: Option<u32>,
-        /// How many jobs may run at the same time; from 1 on. Those that run already go on.
+        /// How many jobs may run at the same time, at least 1. Running jobs are not affected.
         max_running_jobs: Option<u32>,
-        /// Most unfinished jobs of a user without the right `write`. Gantry only.
+        /// Maximum number of unfinished jobs of a user without the `write` permission. Gantry only.
         max_jobs_per_user: Option<u32>,
-        /// Kept and shown without effect: every job that runs is followed.
+        /// Stored and shown, but ignored: every running job is tracked.
         max_tracked_jobs: Option<u32>,
-        /// Whether instances leave a machine by themselves that is proven dead. Not in Ganeti.
+        /// Whether instances fail over automatically from a node that is proven dead. Gantry only.
         auto_failover: Option<bool>,
-        /// Another interface for the address of the master, which moves there (P63).
+        /// The interface for the master IP. The address moves there.
         master_netdev: Option<String>,
-        /// Another length of its prefix.
+        /// The prefix length of the master IP.
         master_netmask: Option<u8>,
-        /// Whether a script of the operator sets it up.
+        /// Whether an operator's script configures the master IP.
         use_external_mip_script: Option<bool>,
-        /// Another address of the master, or none. Ganeti has one from the name of the cluster, and
-        /// changes it by renaming.
+        /// The master IP, or none. Ganeti instead resolves the cluster name, and changes the
+        /// address by renaming the cluster.
         master_ip: Option<MasterIpChoice>,
-        /// Who carries jobs out. Not in Ganeti.
+        /// Which nodes run jobs. Not in Ganeti.
         job_placement: Option<JobPlacement>,
-        /// Another allocator where none is named; an empty name is the one that is built in (X150).
+        /// The allocator to use if an opcode names none. Empty selects the built-in one.
         default_iallocator: Option<String>,
-        /// Its parameters. They replace all existing ones.
+        /// The allocator's parameters. They replace all existing ones.
         default_iallocator_params: Option<BTreeMap<String, String>>,
-        /// Other defaults of hypervisor parameters. Guests have them from their next start on.
+        /// Changes to the default hypervisor parameters. Guests get them at their next start.
         hvparams: Option<DefaultsChange>,
-        /// Other defaults of backend parameters.
+        /// Changes to the default backend parameters.
         beparams: Option<BackendOverrides>,
-        /// Other defaults of interfaces.
+        /// Changes to the default NIC parameters.
         nicparams: Option<NicOverrides>,
-        /// What else instances may be like.
+        /// Changes to the instance policy.
         ipolicy: Option<PolicyChange>,
         /// The first is the default. One that an instance uses cannot be left out.
         enabled_hypervisors: Option<Vec<HypervisorKind>>,
-        /// In the same way.
+        /// The first is the default. One that an instance uses cannot be left out.
         enabled_disk_templates: Option<Vec<DiskTemplate>>,
         /// The volume group of new disks; empty is none.
         vg_name: Option<String>,
         mac_prefix: Option<MacPrefix>,
-        /// The value `default` restores Ganeti's.
+        /// The value `default` restores Ganeti's default.
         ndparams: Option<BTreeMap<String, String>> as Typed,
-        /// By disk template, in the same way.
+        /// By disk template. The value `default` restores Ganeti's default.
         diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
         hv_state: Option<States>,
         disk_state: Option<States>,
-        /// Replaces the user ids for guests: ranges that include both ends.
+        /// Replaces the inclusive ranges of user IDs for guests.
         uid_pool: Option<Vec<(u32, u32)>>,
         add_uids: Option<Vec<(u32, u32)>>,
         remove_uids: Option<Vec<(u32, u32)>>,
@@ -103,11 +102,11 @@ opcode! {
         enabled_data_collectors: Option<BTreeMap<String, bool>>,
         /// Microseconds between their measurements, by name: whole seconds from 1 to 3,600.
         data_collector_interval: Option<BTreeMap<String, u64>>,
-        /// Empty is none.
+        /// DRBD's usermode helper; empty is none.
         drbd_helper: Option<String>,
         /// For new disks; each node must list it in its `file-storage-paths`.
         file_storage_dir: Option<String>,
-        /// In the same way. It must contain the cluster's marker.
+        /// Like `file_storage_dir`. The directory must contain the cluster's marker.
         shared_file_storage_dir: Option<String>,
         gluster_storage_dir: Option<String>,
         install_image: Option<String>,
@@ -119,11 +118,11 @@ opcode! {
         reserved_lvs: Option<Vec<String>>,
         /// Operating systems that `gnt-os list` leaves out from now on, or shows again.
         hidden_os: Option<Vec<(ListChange, String)>>,
-        /// In the same way, those that new instances must not have.
+        /// Operating systems that are added to or removed from the blacklist for new instances.
         blacklisted_os: Option<Vec<(ListChange, String)>>,
         /// Defaults of OS parameters, by OS or variant. The value `default` removes one.
         osparams: Option<BTreeMap<String, BTreeMap<String, String>>>,
-        /// The same for private ones.
+        /// Like `osparams`, for private parameters.
         osparams_private_cluster: Option<BTreeMap<String, crate::params::PrivateParams>> as Private,
         /// Defaults of hypervisor parameters, by OS and hypervisor; `default` removes one.
         os_hvp: Option<BTreeMap<String, BTreeMap<String, BTreeMap<String, String>>>> as Typed,
@@ -134,21 +133,21 @@ opcode! {
 }
 
 opcode! {
-    /// Gives the cluster another name (O11).
+    /// Renames the cluster.
     ClusterRename(name) {
         name: ClusterName,
     }
 }
 
 opcode! {
-    /// Runs the `config-update` hooks (O13). The log already keeps all copies of the
+    /// Runs the `config-update` hooks. The log already keeps all copies of the
     /// configuration up to date.
     #[derive(Default)]
     ClusterRedistConf {}
 }
 
 impl ClusterSetParams {
-    /// Whether it changes something of the address of the master.
+    /// Whether the opcode changes any setting of the master IP.
     #[must_use]
     pub fn changes_master_ip(&self) -> bool {
         self.master_netdev.is_some()
@@ -159,26 +158,25 @@ impl ClusterSetParams {
 }
 
 opcode! {
-    /// The master gets its address, also where somebody has taken it down (O14, C29).
+    /// Brings the master IP up, even if it was deactivated.
     #[derive(Default)]
     ClusterActivateMasterIp {}
 }
 
 opcode! {
-    /// The address of the master is taken down, until it is activated or another node leads (O15,
-    /// C30).
+    /// Takes the master IP down until it is activated or another node becomes the master.
     #[derive(Default)]
     ClusterDeactivateMasterIp {}
 }
 
 opcode! {
-    /// Lists the OS definitions of all nodes (O57). Those that are invalid, hidden or blacklisted
-    /// are left out, unless the field that says so is asked for.
+    /// Lists the OS definitions of all nodes. Invalid, hidden and blacklisted ones are left out
+    /// unless the corresponding field is requested.
     OsDiagnose {
         /// Columns of the answer: name, valid, hidden, blacklisted, variants, api_versions,
         /// parameters, node_status, os_hvp, osparams, trusted.
         output_fields: Vec<String>,
-        /// Which definitions; none are all.
+        /// The definitions to list. If empty, all.
         names: Vec<String>,
     }
 }

@@ -1,25 +1,25 @@
-//! How an opcode is declared: once, with Ganeti's names and units.
+//! The `opcode!` macro, which declares an opcode with Ganeti's field names and units.
 //!
 //! ```text
 //! opcode! {
-//!     /// Grows a disk of an instance (O39).
+//!     /// Grows a disk of an instance.
 //!     InstanceGrowDisk(instance_name) {
-//!         /// Which instance.
 //!         instance_name: InstanceName as Existing,
 //!         /// How much the disk grows.
 //!         amount: MiB,
-//!         /// Whether to wait until all copies are the same.
+//!         /// Whether to wait until the replicas are in sync.
 //!         wait_for_sync: bool = true,
 //!     }
 //!     only { forthcoming: false }
 //! }
 //! ```
 //!
-//! In parentheses stands the field that names the job in lists. `as` gives a field one of the
-//! [roles](super::field::Role), `=` its value where nothing is said. `only` lists fields of
-//! Ganeti's opcode that this program does not have: each is shown with the value that describes
-//! what is done, and refused with any other; one that is `null` may not be given at all. `either`
-//! lists those that may have any value of the same type, because it makes no difference here.
+//! - The field in parentheses appears in the job's summary.
+//! - `as` gives a field a [role](super::field::Role), and `=` gives it a default.
+//! - `only` lists Ganeti's fields that Gantry does not support, each with the value that describes
+//!   Gantry's behavior. That value is displayed, and any other is refused. A field whose value is
+//!   `null` must not be set at all.
+//! - `either` lists fields that are ignored, and so accept any value of the same type.
 
 use serde_json::Value;
 
@@ -27,22 +27,22 @@ use super::field::Found;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::params::SecretParams;
 
-/// What every opcode says of its fields.
+/// Access to the fields of an opcode struct.
 pub(super) trait Parameters: Sized {
     /// The text after the name in a job's summary.
     fn summary_detail(&self) -> Option<String> {
         None
     }
 
-    /// Fields that Ganeti's opcode has and this one has not, with what is true of them here.
+    /// The fields of Ganeti's opcode that Gantry does not support.
     fn lacking() -> Vec<Lacking> {
         Vec::new()
     }
 
-    /// From fields that come from outside.
+    /// Parses the opcode from a client's document.
     fn read(fields: &mut GanetiFields) -> Result<Self, OpJsonError>;
 
-    /// What its fields contain.
+    /// Adds references to the object names and confidential parameters in the fields to `refs`.
     fn find<'a>(&'a mut self, found: &mut Found<'a>);
 
     /// Its secret parameters.
@@ -50,10 +50,10 @@ pub(super) trait Parameters: Sized {
         None
     }
 
-    /// Its fields, for the documentation of the API.
+    /// Describes the fields for the API documentation.
     fn described() -> Vec<FieldDescription>;
 
-    /// The fields that have to be given, with some values.
+    /// The required fields, with sample values.
     #[cfg(test)]
     fn smallest() -> serde_json::Map<String, Value>;
 }
@@ -63,9 +63,9 @@ pub(super) trait Parameters: Sized {
 pub struct FieldDescription {
     /// Its key in JSON.
     pub name: &'static str,
-    /// What it means; may be empty.
+    /// The field's doc comment; may be empty.
     pub meaning: &'static str,
-    /// What it accepts, in words.
+    /// A description of the valid values.
     pub accepts: String,
     /// A valid value, whose JSON type is the field's.
     pub sample: Value,
@@ -86,12 +86,12 @@ impl FieldDescription {
     }
 }
 
-/// A field that is not there.
+/// A field of Ganeti's opcode that Gantry does not support.
 pub(super) struct Lacking {
     pub(super) name: &'static str,
-    /// Shown.
+    /// The value that is displayed.
     pub(super) value: Value,
-    /// Whether it may also have another value.
+    /// Whether other values of the same type are accepted too.
     pub(super) either: bool,
 }
 
@@ -137,7 +137,7 @@ macro_rules! opcode {
             fn read(
                 fields: &mut crate::opcodes::ganeti_json::GanetiFields,
             ) -> Result<Self, crate::opcodes::ganeti_json::OpJsonError> {
-                // An opcode may have no fields, here and below.
+                // Avoids an unused-variable warning for opcodes without fields, here and below.
                 _ = &fields;
                 Ok(Self {
                     $($field: {
@@ -238,7 +238,7 @@ macro_rules! role {
     };
 }
 
-/// The value of a field where nothing is said.
+/// The default value of a field, or `None` if the field is required.
 macro_rules! absent {
     ($ty:ty) => {
         <$ty as crate::opcodes::field::Field>::absent()

@@ -1,5 +1,4 @@
-//! Disks and network interfaces in opcodes: new ones, and changes of existing ones (rows C202,
-//! C220, C221, O117).
+//! Requests for new disks and NICs, and for changes to existing ones.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,13 +35,13 @@ pub struct DiskRequest {
     /// The volume group, if not the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vg: Option<String>,
-    /// The volume group for DRBD's metadata, if not the one of the disk parameters.
+    /// The volume group for DRBD's metadata, if it differs from the disk parameter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metavg: Option<String>,
-    /// How many devices it gets to itself. Exclusive storage needs it, and nothing else takes it.
+    /// The number of dedicated physical volumes. Required with exclusive storage, else refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spindles: Option<u32>,
-    /// The volume in it that becomes the disk, with its content and its size.
+    /// An existing volume that becomes the disk, with its content and size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopt: Option<String>,
     /// For template `ext`: `provider`, and the parameters for its scripts.
@@ -58,7 +57,7 @@ impl DiskRequest {
     }
 }
 
-/// The values of a disk that is added to an instance, or those that change of an existing one.
+/// The values of a disk that is added to an instance, or the changes to an existing disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -68,7 +67,7 @@ pub struct DiskValues {
     pub size: Option<MiB>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<DiskMode>,
-    /// `none` removes the name. For a disk that is attached, the name that it has.
+    /// `none` removes the name. When attaching, this is the name of the detached disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Only for a new disk.
@@ -83,7 +82,7 @@ pub struct DiskValues {
     /// The template of the first disk of a diskless instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dev_type: Option<DiskTemplate>,
-    /// The detached disk that is attached.
+    /// The detached disk to attach.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uuid: Option<DiskUuid>,
 }
@@ -91,11 +90,11 @@ pub struct DiskValues {
 /// The IP address of an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum IpChoice {
-    /// It has none that the cluster knows.
+    /// The cluster records no address.
     None,
-    /// The lowest free one of its network.
+    /// The lowest free address of the NIC's network.
     Pool,
-    /// The one that the instance's name resolves to.
+    /// The address that the instance's name resolves to.
     Auto,
     Address(IpAddr),
 }
@@ -127,12 +126,12 @@ impl fmt::Display for IpChoice {
 
 as_text!(IpChoice);
 
-/// The values of a new interface, or those that change of an existing one.
+/// The values of a new NIC, or the changes to an existing NIC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NicRequest {
-    /// Its MAC address; `auto` and `generate` make one up.
+    /// `auto` and `generate` ask for a generated address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -140,27 +139,27 @@ pub struct NicRequest {
     /// `none` removes the name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The network that it belongs to, which excludes mode, link and VLAN.
+    /// Cannot be combined with `mode`, `link` or `vlan`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<OrNone<NetworkName>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<OrDefault<NicMode>>,
-    /// `default` is the cluster's.
+    /// `default` restores the cluster's value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
-    /// `default` is the cluster's.
+    /// `default` restores the cluster's value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vlan: Option<String>,
 }
 
 impl NicRequest {
-    /// Whether it asks for a communication interface.
+    /// Whether it asks for an instance communication NIC.
     #[must_use]
     pub fn is_for_communication(&self) -> bool {
         self.name.as_ref().is_some_and(|name| name.starts_with(NIC_PREFIX))
     }
 
-    /// The parameters of an interface that had `own` before.
+    /// Applies the requested parameters to the `current` overrides of a NIC.
     #[must_use]
     pub fn nicparams_over(&self, own: &NicOverrides) -> NicOverrides {
         let text = |given: &Option<String>, own: &Option<String>| {
@@ -179,20 +178,20 @@ impl NicRequest {
         self.nicparams_over(&NicOverrides::default())
     }
 
-    /// The MAC address that was asked for.
+    /// The requested MAC address; `None` if it is unset or should be generated.
     #[must_use]
     pub fn own_mac(&self) -> Option<&str> {
         self.mac.as_deref().filter(|mac| !["auto", "generate"].contains(mac))
     }
 
-    /// The network that was asked for.
+    /// The requested network; `None` if it is unset or `none`.
     #[must_use]
     pub fn own_network(&self) -> Option<&NetworkName> {
         self.network.as_ref()?.0.as_ref()
     }
 }
 
-/// What happens to a device.
+/// The kind of a change to a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -211,9 +210,9 @@ pub enum DeviceAction {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum DeviceRef {
-    /// From 0; -1 is the last device, or the place after it for a new one.
+    /// From 0; -1 is the last device, or the position after it for a new one.
     Index(i64),
-    /// Its name or its id.
+    /// The device's name or UUID.
     Name(String),
 }
 
@@ -221,7 +220,7 @@ impl DeviceRef {
     /// The end of the list.
     pub const LAST: Self = Self::Index(-1);
 
-    /// From what was typed.
+    /// Parses an index, or else takes `text` as a name.
     #[must_use]
     pub fn new(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Index)
@@ -252,7 +251,7 @@ pub struct DeviceChange<V> {
 
 impl<V: Serialize> Serialize for DeviceChange<V> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        // It is read through JSON's values, which have no bytes: an id must stay a text.
+        // Deserialization goes through JSON values, which have no bytes, so UUIDs must be strings.
         let values = serde_json::to_value(&self.values).map_err(serde::ser::Error::custom)?;
         (&self.action, &self.device, values).serialize(to)
     }

@@ -8,7 +8,7 @@ use crate::config::DiskMode;
 use crate::names::{InstanceName, NodeName};
 use crate::units::{MiB, Seconds};
 
-/// Which replicas are replaced (O102).
+/// Which replicas are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum ReplaceMode {
@@ -25,7 +25,7 @@ pub enum ReplaceMode {
 }
 
 impl ReplaceMode {
-    /// Ganeti's word.
+    /// The name of the mode in Ganeti.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,11 +38,11 @@ impl ReplaceMode {
 }
 
 opcode! {
-    /// Gives one side of mirrored disks new storage, and copies the other side to it (O39, I23).
+    /// Replaces one replica of mirrored disks with new storage, and syncs it from the other one.
     InstanceReplaceDisks(instance_name) {
         instance_name: InstanceName as Existing,
         mode: ReplaceMode,
-        /// Their numbers; if empty, all. Only for replacements on the primary or secondary node.
+        /// Disk indexes; if empty, all. Only for replacements on the primary or secondary node.
         disks: Vec<u32>,
         /// The new secondary node; without it an allocator chooses.
         remote_node: Option<NodeName> as Existing,
@@ -73,7 +73,7 @@ impl InstanceReplaceDisks {
 
 opcode! {
     /// Makes the disks of an instance usable on its primary node, and reconnects their replicas.
-    /// Answers with node, disk and path for each (O44).
+    /// Returns the node, disk and path of each disk.
     InstanceActivateDisks(instance_name) {
         instance_name: InstanceName as Existing,
         /// Wait until the replicas are in sync.
@@ -87,17 +87,16 @@ opcode! {
 }
 
 opcode! {
-    /// Keeps one side of replicas that were written independently, and overwrites the other one.
-    /// Gantry only.
+    /// Resolves a split brain: keeps one node's replicas and overwrites the other's. Gantry only.
     InstanceResolveSplitBrain(instance_name) {
         instance_name: InstanceName as Existing,
-        /// The node whose data stay. If it is the secondary node, the instance must be stopped.
+        /// The node whose data is kept. If it is the secondary node, the instance must be stopped.
         keep_node: NodeName as Existing,
     }
 }
 
 opcode! {
-    /// Takes the disks of a stopped instance out of use, and stops their replication (O45).
+    /// Deactivates the disks of a stopped instance, and stops their replication.
     InstanceDeactivateDisks(instance_name) {
         instance_name: InstanceName as Existing,
         /// Do it even if the instance is marked as up. A node never takes a disk from a guest.
@@ -106,11 +105,11 @@ opcode! {
 }
 
 opcode! {
-    /// Copies the disks of an instance to another node (O42).
+    /// Copies the disks of an instance to another node.
     InstanceMove(instance_name) {
         instance_name: InstanceName as Existing,
         target_node: NodeName as Existing,
-        /// Keep the guest running. Otherwise it is stopped for the time of the copy.
+        /// Keep the guest running. Otherwise it is stopped during the copy.
         live: bool,
         /// `none`, or one of the cluster's compression tools.
         compress: String = "none".to_owned(),
@@ -124,7 +123,7 @@ opcode! {
     }
 }
 
-/// A disk that is created again, by its number (O118).
+/// A disk to recreate, by its index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
@@ -133,7 +132,7 @@ pub enum RecreatedDisk {
     Changed(u32, RecreatedValues),
 }
 
-/// What is different about a disk that is created again.
+/// The values that change when a disk is recreated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -147,7 +146,7 @@ pub struct RecreatedValues {
 }
 
 impl RecreatedDisk {
-    /// Its number and its changes.
+    /// The disk's index and its changes.
     #[must_use]
     pub fn parts(&self) -> (u32, RecreatedValues) {
         match self {
@@ -158,14 +157,14 @@ impl RecreatedDisk {
 }
 
 opcode! {
-    /// Creates empty disks in place of those that a stopped instance has lost (O46).
+    /// Creates empty disks to replace the lost disks of a stopped instance.
     InstanceRecreateDisks(instance_name) {
         instance_name: InstanceName as Existing,
         /// If empty, all.
         disks: Vec<RecreatedDisk>,
-        /// Other nodes for all disks, the primary one first.
+        /// New nodes for all disks, the primary node first.
         nodes: Vec<NodeName> as Existing,
-        /// Who chooses other nodes instead; `.` is the cluster's default.
+        /// An allocator that chooses the new nodes instead; `.` is the cluster's default.
         iallocator: Option<String>,
     }
     only {
@@ -174,8 +173,8 @@ opcode! {
 }
 
 opcode! {
-    /// Submits the job that takes a mirrored instance to two nodes, by replacing replicas and
-    /// migrating. Ganeti has no such opcode.
+    /// Submits a job that moves a mirrored instance to the given pair of nodes, by replacing
+    /// replicas and migrating. Ganeti has no such opcode.
     InstanceRelocate(instance_name) {
         instance_name: InstanceName as Existing,
         pnode: NodeName as Existing,
@@ -184,8 +183,7 @@ opcode! {
 }
 
 opcode! {
-    /// Takes a snapshot of all disks of an instance, and answers with its name. Ganeti has no such
-    /// opcode.
+    /// Takes a snapshot of all disks of an instance, and returns its name. Not in Ganeti.
     InstanceTakeSnapshot(instance_name) {
         instance_name: InstanceName as Existing,
         /// If `None`, `snap` and the next number.
@@ -194,7 +192,7 @@ opcode! {
 }
 
 opcode! {
-    /// Gives the disks of a stopped instance the content of a snapshot. All snapshots stay.
+    /// Reverts the disks of a stopped instance to a snapshot. All snapshots are kept.
     InstanceRevertSnapshot(instance_name) {
         instance_name: InstanceName as Existing,
         snapshot_name: String,
@@ -212,11 +210,11 @@ opcode! {
 }
 
 opcode! {
-    /// Lists the external storage providers of all nodes (O58).
+    /// Lists the external storage providers of all nodes.
     ExtStorageDiagnose {
         /// Columns of the answer: name, node_status, nodegroup_status, parameters.
         output_fields: Vec<String>,
-        /// Which providers; none are all.
+        /// The providers to list. If empty, all.
         names: Vec<String>,
     }
 }

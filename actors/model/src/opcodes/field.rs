@@ -1,4 +1,4 @@
-//! The types that fields of opcodes have, and the roles that a field can play beyond its type.
+//! The types of opcode fields, and the roles that give a field special handling.
 //!
 //! Each type has a row in the table below: the allowed values, for error messages, and the default.
 //! A field without a default is mandatory.
@@ -29,22 +29,22 @@ use crate::params::{
 use crate::storage_units::StorageKind;
 use crate::units::{MiB, Seconds};
 
-/// A type of fields.
+/// A type that an opcode field can have.
 pub(super) trait Field: Serialize + DeserializeOwned {
-    /// What it takes.
+    /// Describes the valid values, for error messages and the API documentation.
     fn expected() -> String;
 
-    /// Its value where nothing is said.
+    /// The default value; `None` if a field of this type is required.
     fn absent() -> Option<Self> {
         None
     }
 
-    /// Whether it says nothing, and is left out.
+    /// Whether this value is left out when the opcode is serialized.
     fn is_silent(&self) -> bool {
         false
     }
 
-    /// Some value of it.
+    /// An example of a valid value.
     fn sample() -> Value;
 }
 
@@ -170,44 +170,44 @@ impl<T: Field> Field for BTreeMap<String, T> {
     }
 }
 
-/// What fields contain beyond plain values.
+/// References to the fields of an opcode that need special handling.
 #[derive(Default)]
 pub(super) struct Found<'a> {
-    /// Names of nodes that exist, each with its field.
+    /// Names of existing nodes, each with the name of its field.
     pub(super) nodes: Vec<(&'static str, &'a mut NodeName)>,
-    /// The same of instances.
+    /// Names of existing instances, each with the name of its field.
     pub(super) instances: Vec<(&'static str, &'a mut InstanceName)>,
-    /// What nobody is shown.
+    /// Parameters that are never displayed.
     pub(super) private: Vec<&'a mut PrivateParams>,
-    /// What is sealed before it is kept.
+    /// Parameters that are sealed before the opcode is stored.
     pub(super) secret: Option<&'a mut SecretParams>,
 }
 
-/// What a field is beyond its type.
+/// Special handling of a field, selected with `as` in `opcode!`.
 pub(super) trait Role<T: Field> {
-    /// Takes its value from a document that comes from outside.
+    /// Takes the field's value out of a client's document.
     fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<T>, OpJsonError> {
         fields.optional(name)
     }
 
-    /// Adds what it contains.
+    /// Adds references to the names or confidential parameters in the field.
     fn find<'a>(_name: &'static str, _value: &'a mut T, _found: &mut Found<'a>) {}
 
-    /// The secret parameters in it.
+    /// The secret parameters in the field.
     fn secret(_value: &T) -> Option<&SecretParams> {
         None
     }
 }
 
-/// Nothing beyond its type.
+/// No special handling.
 pub(super) struct Plain;
-/// It names what exists. An id may stand beside the name, or in its place for a node (O97, C208).
+/// The name of an existing object. A UUID may accompany the name, or replace a node's name.
 pub(super) struct Existing;
-/// Parameters whose values may be written as they would be typed.
+/// Parameters whose values may also be strings, as on the command line.
 pub(super) struct Typed;
-/// Values that nobody is shown.
+/// Values that are never displayed.
 pub(super) struct Private;
-/// Values that are not kept either.
+/// Values that are neither displayed nor stored permanently.
 pub(super) struct Secret;
 /// Opcodes that this one submits.
 pub(super) struct Nested;
@@ -287,7 +287,7 @@ impl Role<BackendOverrides> for Typed {
     ) -> Result<Option<BackendOverrides>, OpJsonError> {
         let mut over = BackendOverrides::default();
         fields.parameters(name, |name, text| match name {
-            // As it was called before there were two.
+            // The old name from before there were `minmem` and `maxmem`.
             "memory" => over.set("minmem", text).and_then(|()| over.set("maxmem", text)),
             _ => over.set(name, text),
         })?;

@@ -1,4 +1,4 @@
-//! Whatever a submission says: an opcode that comes back, or refused.
+//! Fuzz tests: any submitted bytes are either rejected or decode to an opcode that round-trips.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn comes_back(request: &OpRequest) {
     assert_eq!(&serde_json::from_str::<OpRequest>(&text).expect("is read again"), request);
     let bytes = gantry_wire::encode(request).expect("encodes");
     assert_eq!(&gantry_wire::decode::<OpRequest>(&bytes).expect("is read again"), request);
-    // What is asked of each before anything is done with it.
+    // The master calls these accessors on every submitted opcode, so they must not panic.
     assert!(request.op.op_id().ends_with(request.op.summary().split('(').next().unwrap_or("?")));
     let _named = request.op.clone().named();
     assert!(request.input_fields()["OP_ID"].is_string());

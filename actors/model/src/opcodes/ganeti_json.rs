@@ -1,11 +1,11 @@
-//! Opcodes as Ganeti writes them (rows O90 to O97): one flat object with `OP_ID`, the parameters of
-//! the opcode and those that every opcode has.
+//! Parses opcodes in Ganeti's JSON format: one flat object with `OP_ID`, the opcode's parameters
+//! and the common parameters.
 //!
-//! [`OpRequest::from_ganeti`] is the inverse of [`OpRequest::input_fields`]. It is for documents
-//! that come from outside: every key must be known and of its type, and the error names it.
+//! [`OpRequest::from_ganeti`] is the inverse of [`OpRequest::input_fields`]. It is meant for
+//! clients' documents: every key must be known and have the right type, and errors name the key.
 //!
-//! Deliberately absent: whether what is named exists, and whether values make sense; the master
-//! looks at that when an opcode is submitted, however it was written.
+//! The master checks on submission that the named objects exist and that the values make sense,
+//! whatever format the opcode came in.
 
 use std::collections::BTreeMap;
 
@@ -25,37 +25,30 @@ use crate::opcodes::JobStatus;
 use crate::params::{GivenParams, PrivateParams, REDACTED};
 use crate::reasons::Reason;
 
-/// Why a document is no opcode.
+/// Why a document is not a valid opcode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpJsonError {
-    /// It is no object.
     #[error("an opcode is a JSON object with an OP_ID, not {found}")]
     NotAnObject {
-        /// What it is.
+        /// The JSON type of the document.
         found: &'static str,
     },
-    /// There is no name of an opcode in it.
     #[error("the OP_ID of the opcode is missing")]
     NoOpId,
-    /// No such opcode.
     #[error("OP_ID {op_id:?} is not supported; supported: {known}")]
     UnknownOpId {
-        /// What was given.
         op_id: String,
-        /// All there are.
+        /// All supported opcodes, separated by commas.
         known: String,
     },
-    /// The opcode has no such field.
     #[error("{op_id} has no field {field:?}, its fields are: {known}")]
     UnknownField {
-        /// The opcode.
         op_id: &'static str,
-        /// What was given.
         field: String,
-        /// Those that it has.
+        /// The opcode's fields, separated by commas.
         known: String,
     },
-    /// A field that has no default was not given.
+    /// A required field is missing.
     #[error("{op_id} needs field {field:?}")]
     Missing {
         /// The opcode.
@@ -63,33 +56,29 @@ pub enum OpJsonError {
         /// The field.
         field: &'static str,
     },
-    /// A value of another type, or out of bounds.
+    /// A value has the wrong type or is out of range.
     #[error("field {field:?} of {op_id}: {value} is not {expected}")]
     BadValue {
-        /// The opcode.
         op_id: &'static str,
-        /// The field.
         field: &'static str,
-        /// What was given, cut.
+        /// The value, truncated.
         value: String,
-        /// What is accepted.
+        /// A description of the valid values.
         expected: String,
     },
-    /// A value that asks for something that this program does not do.
+    /// A value asks for a feature of Ganeti that Gantry does not support.
     #[error("field {field:?} of {op_id}: {value} is not available, only {only} is")]
     NotAvailable {
-        /// The opcode.
         op_id: &'static str,
-        /// The field.
         field: &'static str,
-        /// What was given, cut.
+        /// The value, truncated.
         value: String,
-        /// What is accepted.
+        /// The only supported value.
         only: String,
     },
 }
 
-/// How much of a value an error repeats. Lower hides which one is meant; higher fills the screen.
+/// How many characters of a value an error quotes: enough to recognize it, but not a screenful.
 const SHOWN_CHARS_MAX: usize = 80;
 
 fn shown(value: &Value) -> String {
@@ -111,7 +100,7 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// The fields of one opcode, taken out one after the other.
+/// The fields of an opcode document, which are consumed one by one.
 pub(super) struct GanetiFields {
     op_id: &'static str,
     given: Map<String, Value>,
@@ -122,7 +111,7 @@ pub(super) struct GanetiFields {
 type Read<T> = Result<T, OpJsonError>;
 
 impl GanetiFields {
-    /// A value, if one is given; `null` is none.
+    /// Removes and returns a field's value. `null` counts as missing.
     pub(super) fn take(&mut self, field: &'static str) -> Option<Value> {
         self.known.push(field.to_owned());
         self.given.remove(field).filter(|value| !value.is_null())
@@ -134,12 +123,12 @@ impl GanetiFields {
         OpJsonError::BadValue { op_id, field, value, expected: expected.into() }
     }
 
-    /// A value, if one is given.
+    /// Removes and parses a field's value, if it is present.
     pub(super) fn optional<T: Field>(&mut self, field: &'static str) -> Read<Option<T>> {
         let Some(value) = self.take(field) else { return Ok(None) };
         match T::deserialize(&value) {
             Ok(read) => Ok(Some(read)),
-            // Which part of it is wrong.
+            // Include serde's error, which says which part is wrong.
             Err(error) if value.is_array() || value.is_object() => {
                 Err(self.bad(field, &value, format!("{}: {error}", T::expected())))
             }
@@ -151,7 +140,7 @@ impl GanetiFields {
         read.ok_or(OpJsonError::Missing { op_id: self.op_id, field })
     }
 
-    /// Fields that the opcode has not: each may say what is true anyway.
+    /// Checks that unsupported fields are missing or have a value that Gantry can honor.
     pub(super) fn check_lacking(&mut self, lacking: Vec<Lacking>) -> Read<()> {
         for Lacking { name, value, either } in lacking {
             let Some(given) = self.take(name) else { continue };
@@ -170,7 +159,7 @@ impl GanetiFields {
         Ok(())
     }
 
-    /// Parameters by name, each given to `set` as it would be typed; `null` and `default` set none.
+    /// Calls `set` with the name and text of each parameter, skipping `null` and `default`.
     pub(super) fn parameters<E: std::fmt::Display>(
         &mut self,
         field: &'static str,
@@ -187,7 +176,7 @@ impl GanetiFields {
         Ok(())
     }
 
-    /// Parameters by name, as they would be typed; `null` is [`PARAMETER_DEFAULT`].
+    /// Parameters as text, by name. `null` becomes [`PARAMETER_DEFAULT`].
     pub(super) fn changed_parameters(
         &mut self,
         field: &'static str,
@@ -195,7 +184,7 @@ impl GanetiFields {
         self.take(field).map(|value| self.typed(field, &value)).transpose()
     }
 
-    /// The same for each of several things, such as disk templates.
+    /// Groups of parameters as text, for example one group for each disk template.
     pub(super) fn grouped_parameters(
         &mut self,
         field: &'static str,
@@ -217,7 +206,7 @@ impl GanetiFields {
         groups.iter().map(|(name, one)| Ok((name.clone(), read(one)?))).collect()
     }
 
-    /// A list of OP_INSTANCE_CREATE, in which the `OP_ID` may be left out.
+    /// A list of `OP_INSTANCE_CREATE` opcodes, in which `OP_ID` may be left out.
     pub(super) fn creations(&mut self, field: &'static str) -> Read<Vec<InstanceCreate>> {
         const OP_ID: &str = "OP_INSTANCE_CREATE";
         let value = self.take(field).unwrap_or_else(|| Value::Array(Vec::new()));
@@ -234,6 +223,7 @@ impl GanetiFields {
         list.iter().map(creation).collect()
     }
 
+    /// Converts an object of scalar parameters to text. `null` becomes [`PARAMETER_DEFAULT`].
     pub(super) fn typed(
         &self,
         field: &'static str,
@@ -256,7 +246,7 @@ impl GanetiFields {
         given.iter().map(typed).collect()
     }
 
-    /// Parameters by name with their types; `null` and `default` set none.
+    /// Parameters with their JSON types, by name, skipping `null` and `default`.
     pub(super) fn given_parameters(&mut self, field: &'static str) -> Read<Option<GivenParams>> {
         let Some(mut value) = self.take(field) else { return Ok(None) };
         if let Value::Object(given) = &mut value {
@@ -268,14 +258,14 @@ impl GanetiFields {
         }
     }
 
-    /// Parameters whose values nobody is shown. What is shown of an opcode has none of them in it,
-    /// so it cannot be submitted again as it is.
+    /// Private parameters. Redacted values are refused, so that a displayed opcode cannot be
+    /// resubmitted with placeholders instead of its values.
     pub(super) fn hidden(&mut self, field: &'static str) -> Read<Option<PrivateParams>> {
         let read: Option<PrivateParams> = self.optional(field)?;
         self.refuse_redacted(field, read.iter()).map(|()| read)
     }
 
-    /// The same for each OS.
+    /// Private parameters, by OS.
     pub(super) fn hidden_by_os(
         &mut self,
         field: &'static str,
@@ -296,7 +286,7 @@ impl GanetiFields {
         }
     }
 
-    /// What the model reads from a document made of fields; `expected` says what it takes.
+    /// Parses a document that was assembled from several fields. `expected` is for the error.
     pub(super) fn object<T: DeserializeOwned>(
         &self,
         field: &'static str,
@@ -306,7 +296,7 @@ impl GanetiFields {
         T::deserialize_value(&document).ok_or_else(|| self.bad(field, &document, expected))
     }
 
-    /// The name of an instance that exists, and the id that it must then have (O97).
+    /// The name of an existing instance. A UUID next to it becomes a precondition.
     pub(super) fn existing_instance(&mut self, field: &'static str) -> Read<Option<InstanceName>> {
         let name: Option<InstanceName> = self.optional(field)?;
         if let Some(value) = self.take(id_field(field)) {
@@ -319,7 +309,7 @@ impl GanetiFields {
         Ok(name)
     }
 
-    /// The name of a node, or its id in place of the name, or both (O97).
+    /// An existing node, by name, by UUID, or both.
     pub(super) fn existing_node(&mut self, field: &'static str) -> Read<Option<NodeName>> {
         let name: Option<NodeName> = self.optional(field)?;
         let uuid: Option<NodeUuid> = self.optional(id_field(field))?;
@@ -333,7 +323,7 @@ impl GanetiFields {
         })
     }
 
-    /// Several nodes, by name, by id, or both in the same order.
+    /// Several existing nodes, by name, by UUID, or both in the same order.
     pub(super) fn existing_nodes(&mut self, field: &'static str) -> Read<Vec<NodeName>> {
         let names: Vec<NodeName> = self.optional(field)?.unwrap_or_default();
         let uuid_field = id_field(field);
@@ -351,7 +341,7 @@ impl GanetiFields {
         Ok(names)
     }
 
-    /// What every opcode has.
+    /// The parameters that all opcodes have.
     fn common(&mut self) -> Read<OpCommon> {
         let dry_run = self.optional("dry_run")?.unwrap_or_default();
         let priority = match self.take("priority") {
@@ -383,6 +373,7 @@ impl GanetiFields {
         Ok(OpCommon { dry_run, priority, depends, comment, reason, debug_level, expected })
     }
 
+    /// Fails if a field is left that the opcode does not have.
     fn end(mut self) -> Read<()> {
         let Some((field, _)) = self.given.into_iter().next() else { return Ok(()) };
         self.known.sort_unstable();
@@ -391,7 +382,7 @@ impl GanetiFields {
     }
 }
 
-/// A list that may be read from a borrowed value.
+/// Deserializes a borrowed JSON value, discarding the error.
 trait DeserializeValue: Sized {
     fn deserialize_value(value: &Value) -> Option<Self>;
 }
@@ -402,7 +393,7 @@ impl<T: DeserializeOwned> DeserializeValue for T {
     }
 }
 
-/// An id where a name is wanted: whatever takes names of what exists takes ids as well (C208).
+/// Uses a UUID as a node name. Every lookup of an existing node by name accepts UUIDs too.
 fn named_by_id(uuid: NodeUuid) -> NodeName {
     NodeName::new(&uuid.to_string()).expect("hexadecimal digits and hyphens between them")
 }
@@ -417,7 +408,7 @@ fn dependency(value: &Value) -> Option<Dependency> {
     if !states.iter().all(|state| state.is_final()) {
         return None;
     }
-    // Ganeti's own clients send numbers of jobs as text as well.
+    // Ganeti's own clients also send job IDs as strings.
     let number = match job {
         Value::String(text) => text.parse().ok()?,
         number => number.as_i64()?,
@@ -443,11 +434,11 @@ fn reasons(value: &Value) -> Option<Vec<Reason>> {
 }
 
 impl OpRequest {
-    /// Reads an opcode as Ganeti writes it.
+    /// Parses an opcode in Ganeti's JSON format.
     ///
     /// # Errors
-    /// When it is none, names a field that the opcode does not have, or has a value that the field
-    /// does not take.
+    /// An [`OpJsonError`] if the document is not a known opcode, or has a missing, unknown or
+    /// invalid field.
     pub fn from_ganeti(document: &Value) -> Result<Self, OpJsonError> {
         let Value::Object(given) = document else {
             return Err(OpJsonError::NotAnObject { found: type_of(document) });

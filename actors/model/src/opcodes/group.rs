@@ -1,4 +1,4 @@
-//! Opcodes on node groups. A group is named by its name or its id.
+//! Opcodes on node groups. A group is identified by its name or UUID.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::config::{AllocPolicy, GroupPolicyChange, States};
 use crate::names::{GroupName, NodeName};
 
 opcode! {
-    /// Creates a node group (O51). What is not given is inherited from the cluster.
+    /// Creates a node group. Unset values are inherited from the cluster.
     GroupAdd(group_name) {
         group_name: GroupName,
         alloc_policy: Option<AllocPolicy>,
@@ -21,7 +21,7 @@ opcode! {
 }
 
 opcode! {
-    /// Moves nodes into a group (O52).
+    /// Moves nodes into a group.
     GroupAssignNodes(group_name) {
         group_name: GroupName,
         nodes: Vec<NodeName> as Existing,
@@ -31,7 +31,7 @@ opcode! {
 }
 
 opcode! {
-    /// Changes a node group (O53). The value `default` restores the cluster's.
+    /// Changes a node group. The value `default` restores the cluster's value.
     GroupSetParams(group_name) {
         group_name: GroupName,
         alloc_policy: Option<AllocPolicy>,
@@ -75,23 +75,23 @@ impl From<GroupAdd> for GroupSetParams {
 }
 
 opcode! {
-    /// Removes a node group that has no nodes (O54).
+    /// Removes a node group that has no nodes.
     GroupRemove(group_name) {
         group_name: GroupName,
     }
 }
 
 opcode! {
-    /// Gives a node group another name (O55).
+    /// Renames a node group.
     GroupRename(group_name) {
         group_name: GroupName,
-        /// No other group may have it.
+        /// Must not be in use.
         new_name: GroupName,
     }
 }
 
 opcode! {
-    /// Submits jobs that move all instances of a group to other groups (O56).
+    /// Submits jobs that move all instances of a group to other groups.
     GroupEvacuate(group_name) {
         group_name: GroupName,
         /// `None` is the cluster's default.

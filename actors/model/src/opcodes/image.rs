@@ -19,7 +19,7 @@ opcode! {
         signature: Option<String>,
         /// The path of the keys that may have made the signature.
         keyring: Option<String>,
-        /// Accept a download that nothing vouches for.
+        /// Accept a download without a checksum or signature.
         no_verify: bool,
     }
 }

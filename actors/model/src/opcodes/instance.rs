@@ -13,69 +13,69 @@ use crate::params::{
 };
 use crate::units::{MiB, Millis, Seconds};
 
-/// How long a guest may take to shut down where nothing is said.
+/// The default time that a guest may take to shut down.
 pub const SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(120_000));
 
-/// Ganeti's default for the boot of a helper guest.
+/// The default time that a helper guest may take to boot, as in Ganeti.
 pub const HELPER_STARTUP_TIMEOUT: Seconds = Seconds(Millis(300_000));
 
-/// Ganeti's default for its work.
+/// The default time that a helper guest may take to finish and shut down, as in Ganeti.
 pub const HELPER_SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(7_200_000));
 
 opcode! {
-    /// Makes an instance (O31, I1).
+    /// Creates an instance.
     InstanceCreate(instance_name) {
-        /// Its name; must be free.
+        /// Must not be in use.
         instance_name: InstanceName,
-        /// Where it will run; without it the cluster chooses (S48).
+        /// The primary node. If unset, an allocator chooses.
         pnode: Option<NodeName> as Existing,
-        /// Where the secondary replicas of its disks will be, with a template that has them.
+        /// The secondary node, for a mirrored disk template.
         snode: Option<NodeName> as Existing,
-        /// Who chooses the nodes if none is named; `None` is the cluster's default.
+        /// The allocator that chooses the nodes if none is named; `None` is the cluster's default.
         iallocator: Option<String>,
         /// The group in which the allocator chooses; `None` is any group.
         group_name: Option<GroupName>,
-        /// How its disks are stored.
+        /// How the disks are stored.
         disk_template: DiskTemplate,
-        /// Its disks.
+        /// The disks to create.
         disks: Vec<DiskRequest>,
-        /// What runs it; `None` is the cluster's default.
+        /// `None` is the cluster's default.
         hypervisor: Option<HypervisorKind>,
-        /// How that differs from the cluster's defaults.
+        /// Hypervisor parameters that override the cluster's defaults.
         hvparams: GivenParams as Typed,
-        /// How its resources differ.
+        /// Backend parameters that override the cluster's defaults.
         beparams: BackendOverrides as Typed,
-        /// Its OS; needed unless there is an `os-image`.
+        /// The OS; required unless there is an `os-image`.
         os_type: Option<String>,
         /// Accept a variant that the OS does not list.
         force_variant: bool,
         /// OS parameters. `os-image` is an absolute path on the node, copied onto disk 0.
         osparams: BTreeMap<String, String>,
-        /// OS parameters that nobody is shown.
+        /// OS parameters that are never displayed.
         osparams_private: PrivateParams as Private,
-        /// OS parameters for this job alone.
+        /// OS parameters that are used for this job only.
         osparams_secret: SecretParams as Secret,
         /// Install nothing.
         no_install: bool,
-        /// Start it afterwards.
+        /// Start the instance afterwards.
         start: bool = true,
-        /// Its tags.
+        /// The initial tags.
         tags: Vec<String>,
-        /// Its interfaces.
+        /// The network interfaces to create.
         nics: Vec<NicRequest>,
         /// Refuse an address that another interface on the same link has.
         conflicts_check: bool = true,
-        /// Subdirectory for its disks in the file storage directory of the cluster.
+        /// Subdirectory for the disks in the cluster's file storage directory.
         file_storage_dir: Option<String>,
-        /// Make it also when the instance policy does not allow it.
+        /// Create the instance even if the instance policy does not allow it.
         ignore_ipolicy: bool,
         /// Refuse a name that the master cannot resolve. Needed for `ip=auto`.
         name_check: bool,
-        /// Also refuse it if a machine answers at its address.
+        /// Also refuse the name if a machine answers at its address.
         ip_check: bool,
         /// Wait until the replicas of its disks are in sync.
         wait_for_sync: bool = true,
-        /// An import takes from its export what the other fields leave open.
+        /// The source of the content. An import takes unset fields from the export.
         mode: super::CreateMode,
         /// The node that keeps the export; `None` asks all.
         src_node: Option<NodeName> as Existing,
@@ -85,7 +85,7 @@ opcode! {
         repository: Option<crate::names::RepositoryName>,
         /// The id of the backup; `None` is the latest.
         backup: Option<String>,
-        /// `none`, or one of the cluster's compression tools, for the way from that node.
+        /// `none`, or one of the cluster's compression tools, for the transfer from `src_node`.
         compress: String = "none".to_owned(),
         /// Do not store parameters of the export that equal the cluster's defaults.
         identify_defaults: bool,
@@ -99,7 +99,7 @@ opcode! {
         instance_communication: bool,
         /// How long a helper guest may take until it asks the metadata service.
         helper_startup_timeout: Seconds = HELPER_STARTUP_TIMEOUT,
-        /// How long it may take to install the OS and shut down.
+        /// How long a helper guest may take to install the OS and shut down.
         helper_shutdown_timeout: Seconds = HELPER_SHUTDOWN_TIMEOUT,
     }
     only {
@@ -116,12 +116,12 @@ opcode! {
 }
 
 opcode! {
-    /// Removes an instance with its disks (O34, I10).
+    /// Removes an instance with its disks.
     InstanceRemove(instance_name) {
         instance_name: InstanceName as Existing,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
-        /// Go on when the guest cannot be stopped or a disk cannot be removed.
+        /// Continue if the guest cannot be stopped or a disk cannot be removed.
         ignore_failures: bool,
         /// Fail if the instance no longer has this serial. Not in Ganeti.
         serial: Option<u64>,
@@ -129,19 +129,18 @@ opcode! {
 }
 
 opcode! {
-    /// Reinstalls an instance: copies an image to its first disk (O33, I8). It must be stopped.
+    /// Reinstalls an instance: copies an image to its first disk. It must be stopped.
     InstanceReinstall(instance_name) {
         instance_name: InstanceName as Existing,
-        /// The OS that it has from then on; `None` keeps the one it has.
+        /// The new OS; `None` keeps the current one.
         os_type: Option<String>,
         /// Accept a variant that the OS does not list.
         force_variant: bool,
-        /// OS parameters that change; `os-image` is an absolute path on the node. What is not named
-        /// stays as it is.
+        /// OS parameters to change; the others stay. `os-image` is an absolute path on the node.
         osparams: BTreeMap<String, String>,
-        /// The same of those that nobody is shown.
+        /// Like `osparams`, for parameters that are never displayed.
         osparams_private: PrivateParams as Private,
-        /// OS parameters for this job alone.
+        /// OS parameters that are used for this job only.
         osparams_secret: SecretParams as Secret,
         /// Also wipe the disks after the first. Gantry only.
         wipe_all_disks: bool,
@@ -149,13 +148,12 @@ opcode! {
 }
 
 opcode! {
-    /// Makes a disk of an instance larger (O49, I21).
+    /// Grows a disk of an instance.
     InstanceGrowDisk(instance_name) {
-        /// Which instance.
         instance_name: InstanceName as Existing,
-        /// Which of its disks, from 0.
+        /// The index of the disk, from 0.
         disk: u32,
-        /// By how much, or to which size.
+        /// The amount to add, or the new size if `absolute` is set.
         amount: MiB,
         /// Whether the amount is the new size.
         absolute: bool,
@@ -167,21 +165,20 @@ opcode! {
 }
 
 opcode! {
-    /// Stops an instance and starts it on another node (O40, I19).
+    /// Stops an instance and starts it on another node.
     InstanceFailover(instance_name) {
         instance_name: InstanceName as Existing,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
-        /// Use its disks also when they lack something on the other node.
+        /// Fail over even if the replicas on the other node have missed writes.
         ignore_consistency: bool,
-        /// No operator has decided this: refuse if a loss of writes cannot be ruled out. Gantry
-        /// only.
+        /// Marks an automatic failover, which is refused if writes might be lost. Gantry only.
         unattended: bool,
-        /// Where to; only with disks that every node sees.
+        /// The new primary node; only for disks on shared storage.
         target_node: Option<NodeName> as Existing,
-        /// Who chooses that node if it is not named; `None` is the cluster's default.
+        /// The allocator that chooses the node if none is named; `None` is the cluster's default.
         iallocator: Option<String>,
-        /// Do it also when the instance policy does not allow the instance.
+        /// Fail over even if the instance policy does not allow the instance.
         ignore_ipolicy: bool,
     }
     only {
@@ -190,24 +187,24 @@ opcode! {
 }
 
 opcode! {
-    /// Moves a running instance to another node (O41, I17, I18).
+    /// Moves a running instance to another node.
     InstanceMigrate(instance_name) {
         instance_name: InstanceName as Existing,
-        /// How; `None` is what the hypervisor is set to.
+        /// `None` uses the hypervisor parameter `migration_mode`.
         mode: Option<MigrationMode>,
-        /// The same as old clients say it: whether the guest executes meanwhile.
+        /// The form of `mode` that old clients use.
         live: Option<bool>,
-        /// Bring an earlier migration to an end instead.
+        /// Clean up after an earlier migration instead.
         cleanup: bool,
-        /// Where to; only with disks that every node sees.
+        /// The new primary node; only for disks on shared storage.
         target_node: Option<NodeName> as Existing,
-        /// Who chooses that node if it is not named; `None` is the cluster's default.
+        /// The allocator that chooses the node if none is named; `None` is the cluster's default.
         iallocator: Option<String>,
-        /// Fail it over where it cannot move while it runs.
+        /// Fail over if the instance cannot be migrated.
         allow_failover: bool,
-        /// Do it also when the instance policy does not allow the instance.
+        /// Migrate even if the instance policy does not allow the instance.
         ignore_ipolicy: bool,
-        /// Do it also between different versions of the hypervisor.
+        /// Migrate even between different versions of the hypervisor.
         ignore_hvversions: bool,
         /// Reduce the guest's memory, down to `minmem`, if the new node has too little.
         allow_runtime_changes: bool = true,
@@ -262,14 +259,14 @@ impl InstanceCreate {
 }
 
 impl InstanceMigrate {
-    /// How it was asked for, in either of the two ways.
+    /// The mode from `mode`, or else from `live`.
     #[must_use]
     pub fn wanted_mode(&self) -> Option<MigrationMode> {
         let by_flag = |live| if live { MigrationMode::Live } else { MigrationMode::NonLive };
         self.mode.or_else(|| self.live.map(by_flag))
     }
 
-    /// The usual migration.
+    /// A migration with default options.
     #[must_use]
     pub fn new(instance_name: InstanceName) -> Self {
         Self {
@@ -288,22 +285,22 @@ impl InstanceMigrate {
 }
 
 opcode! {
-    /// Starts an instance (O36, I5).
+    /// Starts an instance.
     InstanceStartup(instance_name) {
         instance_name: InstanceName as Existing,
         /// Do not change the configured state.
         no_remember: bool,
         /// Leave the guest stopped at its first instruction.
         startup_paused: bool,
-        /// Start it also when the secondary replicas of its disks cannot be used.
+        /// Start the instance even if the secondary replicas of its disks cannot be used.
         force: bool,
-        /// When its node is offline, only change the configured state.
+        /// If the primary node is offline, only change the configured state.
         ignore_offline_nodes: bool,
-        /// How its hypervisor parameters differ, for this run only.
+        /// Hypervisor parameters for this run only.
         hvparams: GivenParams as Typed,
-        /// How its resources differ, for this run only.
+        /// Backend parameters for this run only.
         beparams: BackendOverrides as Typed,
-        /// Do nothing if it is not to run any more. Not in Ganeti.
+        /// Do nothing if the instance is no longer configured to run. Not in Ganeti.
         if_wanted: bool,
     }
     only {
@@ -312,7 +309,7 @@ opcode! {
 }
 
 impl InstanceStartup {
-    /// The usual start.
+    /// A start with default options.
     #[must_use]
     pub fn new(instance_name: InstanceName) -> Self {
         Self {
@@ -329,16 +326,16 @@ impl InstanceStartup {
 }
 
 opcode! {
-    /// Stops an instance (O37, I6).
+    /// Stops an instance.
     InstanceShutdown(instance_name) {
         instance_name: InstanceName as Existing,
-        /// How long its guest may take; then it is killed.
+        /// How long the guest may take to shut down before it is killed.
         timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Do not change the configured state.
         no_remember: bool,
-        /// Also when the instance is marked offline.
+        /// Proceed even if the instance is marked offline.
         force: bool,
-        /// When its node is offline, only change the configured state.
+        /// If the primary node is offline, only change the configured state.
         ignore_offline_nodes: bool,
     }
     only {
@@ -346,24 +343,23 @@ opcode! {
     }
 }
 
-/// How to restart (O103).
+/// How to restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RebootType {
     /// The hypervisor resets the guest, without asking it.
     Soft,
-    /// The guest shuts down and is started with the present parameters.
+    /// The guest shuts down and is started with the current parameters.
     Hard,
-    /// The same, and its disks are set up anew.
+    /// Like `Hard`, and the disks are also reactivated.
     Full,
 }
 
 impl RebootType {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Soft, Self::Hard, Self::Full];
 
-    /// Ganeti's word.
+    /// The name of the type in Ganeti.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -375,37 +371,37 @@ impl RebootType {
 }
 
 opcode! {
-    /// Restarts an instance (O38, I7).
+    /// Restarts an instance.
     InstanceReboot(instance_name) {
         instance_name: InstanceName as Existing,
-        /// How.
+        /// How thoroughly the instance is restarted.
         reboot_type: RebootType,
-        /// How long its guest may take to shut down, where it is asked to.
+        /// How long the guest may take to shut down in a hard or full reboot.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
-        /// Start it also when the secondary replicas of its disks cannot be used.
+        /// Start the instance even if the secondary replicas of its disks cannot be used.
         ignore_secondaries: bool,
     }
 }
 
 opcode! {
-    /// Changes an instance (O48). The answer lists the changes as pairs of name and value.
+    /// Changes an instance. The answer lists the changes as pairs of name and value.
     InstanceSetParams(instance_name) {
         instance_name: InstanceName as Existing,
-        /// Carried out in order: an index counts the devices as the earlier changes left them.
+        /// Applied in order: an index refers to the devices as the earlier changes left them.
         nics: Vec<DeviceChange<NicRequest>>,
-        /// In the same way.
+        /// Applied in order, like `nics`.
         disks: Vec<DeviceChange<DiskValues>>,
-        /// The value `default` restores the cluster's.
+        /// The value `default` restores the cluster's value.
         beparams: Option<BTreeMap<String, String>> as Typed,
-        /// The value `default` restores the cluster's.
+        /// The value `default` restores the cluster's value.
         hvparams: Option<BTreeMap<String, String>> as Typed,
-        /// Another OS. Nothing is installed.
+        /// The new OS. Nothing is installed.
         os_name: Option<String>,
         /// Accept a variant that this OS does not list.
         force_variant: bool,
         /// The value `default` removes a parameter.
         osparams: Option<BTreeMap<String, String>> as Typed,
-        /// The same for those that are never displayed.
+        /// Like `osparams`, for parameters that are never displayed.
         osparams_private: PrivateParams as Private,
         /// Whether the instance must not be started.
         offline: Option<bool>,
@@ -467,7 +463,7 @@ impl InstanceSetParams {
         }
     }
 
-    /// Whether it has only options that say how to change something.
+    /// Whether the opcode requests no change. Modifiers such as `force` do not count.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, .. } = *self;
@@ -477,20 +473,20 @@ impl InstanceSetParams {
 }
 
 opcode! {
-    /// Gives a stopped instance another name (O35).
+    /// Renames a stopped instance.
     InstanceRename(instance_name) {
         instance_name: InstanceName as Existing,
-        /// No other instance may have it.
+        /// Must not be in use.
         new_name: InstanceName,
         /// Refuse a name that the master cannot resolve.
         name_check: bool,
-        /// Also refuse it if a machine answers at its address.
+        /// Also refuse the name if a machine answers at its address.
         ip_check: bool,
     }
 }
 
 opcode! {
-    /// Submits a job that moves an instance to another node group (O50).
+    /// Submits a job that moves an instance to another node group.
     InstanceChangeGroup(instance_name) {
         instance_name: InstanceName as Existing,
         /// `None` is the cluster's default.
@@ -504,7 +500,7 @@ opcode! {
 }
 
 opcode! {
-    /// Chooses nodes for several new instances together, and submits a job for each (O32).
+    /// Chooses nodes for several new instances together, and submits a job for each.
     InstanceMultiAlloc {
         /// Either all of them name their nodes, or none does.
         instances: Vec<InstanceCreate> as Nested,

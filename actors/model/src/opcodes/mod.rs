@@ -1,8 +1,8 @@
-//! The opcodes: what a job can be made of (rows O1–O76, common parameters O90–O97).
+//! Opcodes: the operations that a job consists of.
 //!
-//! Adding one: a struct in the file of its noun, one line in the table below. The build then fails
-//! at the dispatch of logical units, and the enumeration test names the missing command, help and
-//! test.
+//! To add one, declare a struct in the file for its kind of object, and add a line to the table
+//! below. The build then fails where logical units are dispatched, and the enumeration test names
+//! the missing command, help and test.
 
 mod backup;
 mod cluster;
@@ -104,18 +104,16 @@ use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName, 
 pub use crate::params::PARAMETER_DEFAULT;
 use crate::params::SecretParams;
 
-/// The names in an opcode that must be those of objects which exist.
+/// The names in an opcode that must refer to existing objects.
 #[derive(Debug, Default)]
 pub struct Named<'a> {
-    /// Of nodes.
     pub nodes: Vec<&'a mut NodeName>,
-    /// Of instances.
     pub instances: Vec<&'a mut InstanceName>,
 }
 
-/// The table of opcodes: `Variant = "OP_ID", "noun/verb";`. The second text is the stem of the
-/// files that belong to it: logical unit and command. The row in `@next` is of the test-only next
-/// version and not in `ALL`. Makes [`OpCode`] with `ALL`, `op_id`, `level` and `summary_detail`.
+/// Defines [`OpCode`] from a table of `Variant = "OP_ID", "noun/verb";`. The second string is the
+/// file stem of the opcode's logical unit and command. The row in `@next` belongs to the test-only
+/// next version and is not in `ALL`.
 macro_rules! opcodes {
     ($dollar:tt $(
         $(#[$doc:meta])* $name:ident = $op_id:literal, $stem:literal $(-> $output:ty)?;
@@ -151,7 +149,7 @@ macro_rules! opcodes {
             /// OP_ID and file stem of every opcode, in the order of the table.
             pub const ALL: &'static [(&'static str, &'static str)] = &[$(($op_id, $stem)),*];
 
-            /// Ganeti's name of it (O90).
+            /// Ganeti's name of the opcode.
             #[must_use]
             pub fn op_id(&self) -> &'static str {
                 match self {
@@ -161,7 +159,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// From which state level on it may be submitted.
+            /// The lowest state level at which the opcode may be submitted.
             #[must_use]
             pub fn level(&self) -> u32 {
                 match self {
@@ -171,7 +169,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// Fields of Ganeti's opcode that this one has not.
+            /// The fields of Ganeti's opcode that Gantry does not support.
             fn lacking(&self) -> Vec<Lacking> {
                 match self {
                     $(Self::$name(_) => <$name as Parameters>::lacking(),)*
@@ -180,7 +178,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// What its fields contain beyond plain values.
+            /// References to the object names and confidential parameters in the opcode.
             fn found(&mut self) -> Found<'_> {
                 let mut found = Found::default();
                 match self {
@@ -199,7 +197,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// The fields of the opcode with this OP_ID, without those that all have.
+            /// Describes the fields of the opcode `op_id`, without the common ones.
             #[must_use]
             pub fn described(op_id: &str) -> Vec<FieldDescription> {
                 match op_id {
@@ -208,7 +206,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// The opcode of that name, from its fields; the name must be one of the table.
+            /// Parses the opcode `op_id`, which must be in the table, from its fields.
             fn read(op_id: &str, fields: &mut GanetiFields) -> Result<Self, OpJsonError> {
                 match op_id {
                     $($op_id => {
@@ -220,7 +218,7 @@ macro_rules! opcodes {
                 }
             }
 
-            /// One of each, with the fields that have to be given.
+            /// A document for each opcode, with only the required fields.
             #[cfg(test)]
             fn smallest() -> Vec<Value> {
                 let all = [$(($op_id, <$name as Parameters>::smallest()),)*];
@@ -286,11 +284,11 @@ macro_rules! output_type {
 // Each line has the struct, Ganeti's OP_ID, the file of its logical unit, and its result if any.
 opcodes! {
     $
-    /// Ends the cluster.
+    /// Destroys the cluster.
     ClusterDestroy = "OP_CLUSTER_DESTROY", "cluster/destroy" -> String;
     /// Replaces certificates.
     ClusterRenewCrypto = "OP_CLUSTER_RENEW_CRYPTO", "cluster/renew_crypto";
-    /// Changes what the cluster is set to.
+    /// Changes the cluster's settings.
     ClusterSetParams = "OP_CLUSTER_SET_PARAMS", "cluster/modify" -> Option<SubmittedJobs>;
     /// Renames the cluster.
     ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename" -> ClusterName;
@@ -309,9 +307,9 @@ opcodes! {
     /// Records the real sizes of disks.
     ClusterRepairDiskSizes = "OP_CLUSTER_REPAIR_DISK_SIZES", "cluster/repair_disk_sizes"
         -> Vec<ResizedDisk>;
-    /// Gives the master its address.
+    /// Brings the master IP up.
     ClusterActivateMasterIp = "OP_CLUSTER_ACTIVATE_MASTER_IP", "cluster/activate_master_ip";
-    /// Takes it down.
+    /// Takes the master IP down.
     ClusterDeactivateMasterIp = "OP_CLUSTER_DEACTIVATE_MASTER_IP", "cluster/deactivate_master_ip";
     /// Adds a node that holds a join token.
     NodeAdd = "OP_NODE_ADD", "node/add";
@@ -325,7 +323,7 @@ opcodes! {
     NodeEvacuate = "OP_NODE_EVACUATE", "node/evacuate" -> SubmittedJobs;
     /// Lists the logical volumes of nodes.
     NodeQueryvols = "OP_NODE_QUERYVOLS", "node/volumes" -> Rows;
-    /// Lists where nodes keep disks.
+    /// Lists the storage units of nodes.
     NodeQueryStorage = "OP_NODE_QUERY_STORAGE", "node/list_storage" -> Rows;
     /// Changes a storage unit of a node.
     NodeModifyStorage = "OP_NODE_MODIFY_STORAGE", "node/modify_storage";
@@ -335,9 +333,9 @@ opcodes! {
     NodePowercycle = "OP_NODE_POWERCYCLE", "node/powercycle" -> String;
     /// Runs an allowed program on nodes.
     RestrictedCommand = "OP_RESTRICTED_COMMAND", "node/restricted_command" -> Vec<CommandOutput>;
-    /// Switches machines, or asks how they are.
+    /// Controls the power of machines, or queries their health.
     OobCommand = "OP_OOB_COMMAND", "node/power" -> Vec<OobReport>;
-    /// Makes an instance.
+    /// Creates an instance.
     InstanceCreate = "OP_INSTANCE_CREATE", "instance/create" -> Vec<NodeName>;
     /// Creates several instances.
     InstanceMultiAlloc = "OP_INSTANCE_MULTI_ALLOC", "instance/batch_create" -> BatchAllocation;
@@ -351,14 +349,14 @@ opcodes! {
     InstanceRemove = "OP_INSTANCE_REMOVE", "instance/remove";
     /// Reinstalls an instance.
     InstanceReinstall = "OP_INSTANCE_REINSTALL", "instance/reinstall";
-    /// Makes a disk of an instance larger.
+    /// Grows a disk of an instance.
     InstanceGrowDisk = "OP_INSTANCE_GROW_DISK", "instance/grow_disk";
     /// Rebuilds or moves replicas of the disks of an instance.
     InstanceReplaceDisks = "OP_INSTANCE_REPLACE_DISKS", "instance/replace_disks";
     /// Makes the disks of an instance usable without its guest.
     InstanceActivateDisks = "OP_INSTANCE_ACTIVATE_DISKS", "instance/activate_disks"
         -> Vec<ActivatedDisk>;
-    /// Takes them out of use.
+    /// Deactivates the disks of an instance.
     InstanceDeactivateDisks = "OP_INSTANCE_DEACTIVATE_DISKS", "instance/deactivate_disks";
     /// Keeps one side of a split brain.
     InstanceResolveSplitBrain = "OP_INSTANCE_RESOLVE_SPLIT_BRAIN", "instance/resolve_split_brain";
@@ -386,9 +384,9 @@ opcodes! {
     BackupPrune = "OP_BACKUP_PRUNE", "backup/prune";
     /// Adds or changes a repository of backups.
     RepositorySet = "OP_REPOSITORY_SET", "repository/add";
-    /// Forgets one.
+    /// Removes a repository from the configuration.
     RepositoryRemove = "OP_REPOSITORY_REMOVE", "repository/remove";
-    /// Lists them.
+    /// Lists the repositories.
     RepositoryQuery = "OP_REPOSITORY_QUERY", "repository/list" -> Vec<Repository>;
     /// Adds an image.
     ImageAdd = "OP_IMAGE_ADD", "image/add";
@@ -400,11 +398,11 @@ opcodes! {
     OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose" -> Rows;
     /// Lists the external storage providers.
     ExtStorageDiagnose = "OP_EXT_STORAGE_DIAGNOSE", "storage/diagnose" -> Rows;
-    /// Gives a mirrored instance two other nodes.
+    /// Moves a mirrored instance to a given pair of nodes.
     InstanceRelocate = "OP_INSTANCE_RELOCATE", "instance/relocate" -> SubmittedJobs;
     /// Takes a snapshot of the disks of an instance.
     InstanceTakeSnapshot = "OP_INSTANCE_TAKE_SNAPSHOT", "instance/take_snapshot" -> String;
-    /// Gives the disks the content of a snapshot.
+    /// Reverts the disks to a snapshot.
     InstanceRevertSnapshot = "OP_INSTANCE_REVERT_SNAPSHOT", "instance/revert_snapshot";
     /// Removes a snapshot.
     InstanceRemoveSnapshot = "OP_INSTANCE_REMOVE_SNAPSHOT", "instance/remove_snapshot";
@@ -418,7 +416,7 @@ opcodes! {
     InstanceShutdown = "OP_INSTANCE_SHUTDOWN", "instance/shutdown";
     /// Restarts an instance.
     InstanceReboot = "OP_INSTANCE_REBOOT", "instance/reboot";
-    /// Gives a node group another name.
+    /// Renames a node group.
     GroupRename = "OP_GROUP_RENAME", "group/rename" -> GroupName;
     /// Creates a node group.
     GroupAdd = "OP_GROUP_ADD", "group/add";
@@ -440,7 +438,7 @@ opcodes! {
     NetworkSetParams = "OP_NETWORK_SET_PARAMS", "network/modify";
     /// Connects a network to a node group.
     NetworkConnect = "OP_NETWORK_CONNECT", "network/connect";
-    /// Disconnects it.
+    /// Disconnects a network from a node group.
     NetworkDisconnect = "OP_NETWORK_DISCONNECT", "network/disconnect";
     /// Adds tags.
     TagsSet = "OP_TAGS_SET", "tags/set";
@@ -456,13 +454,13 @@ opcodes! {
     Query = "OP_QUERY", "cluster/query" -> GanetiDocument;
     /// Lists the fields of a table.
     QueryFields = "OP_QUERY_FIELDS", "instance/list_fields" -> GanetiDocument;
-    /// Shows the way to a console.
+    /// Shows how to connect to an instance's console.
     InstanceConsole = "OP_INSTANCE_CONSOLE", "instance/console" -> GanetiDocument;
     /// Shows all details of instances.
     InstanceQueryData = "OP_INSTANCE_QUERY_DATA", "instance/info" -> GanetiDocument;
     /// Waits.
     TestDelay = "OP_TEST_DELAY", "test/delay";
-    /// Shows what an allocator is asked, or what it answers.
+    /// Shows the input or output of an allocator.
     TestAllocator = "OP_TEST_ALLOCATOR", "test/allocator" -> String;
     /// Writes given lines to its job's log.
     TestJqueue = "OP_TEST_JQUEUE", "test/jqueue" -> bool;
@@ -470,13 +468,13 @@ opcodes! {
     TestOsParams = "OP_TEST_OS_PARAMS", "test/os_params";
 
     @next {
-        /// An opcode of the version after this one, for tests of clusters with both.
+        /// An opcode of the next version, for tests of mixed-version clusters.
         TestNext = "OP_TEST_NEXT", since 2;
     }
 }
 
 impl OpCode {
-    /// The names of existing objects in it. What an opcode is about to make is not among them.
+    /// The names of existing objects in the opcode. Objects that it will create are not included.
     #[must_use]
     pub fn named(&mut self) -> Named<'_> {
         let found = self.found();
@@ -486,9 +484,9 @@ impl OpCode {
         }
     }
 
-    /// Takes out the values that nobody is shown: for views, and of jobs that have ended.
+    /// Removes private and secret values, for views and for finished jobs.
     pub fn redact(&mut self) {
-        // These are refused, but a gateway records a request before it knows that.
+        // Nested secrets are refused, but a gateway records a request before it knows that.
         if let Self::InstanceMultiAlloc(batch) = self {
             for secret in batch.instances.iter_mut().map(|it| &mut it.osparams_secret) {
                 *secret = secret.redacted().into();
@@ -503,18 +501,18 @@ impl OpCode {
         }
     }
 
-    /// Under which name its secret parameters are sealed, if they are.
+    /// The name under which the secret parameters are sealed, once they are.
     #[must_use]
     pub fn secret(&self) -> Option<&SecretName> {
         self.secret_params().and_then(SecretParams::secret)
     }
 
-    /// Its private parameters, and the secrets of a move between clusters.
+    /// The opcode's private parameters, and the secrets of a move between clusters.
     pub fn private_mut(&mut self) -> Vec<&mut crate::params::PrivateParams> {
         self.found().private
     }
 
-    /// Its secret parameters, if it is one that has such.
+    /// The opcode's secret parameters, if it has such a field.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
         self.found().secret
     }

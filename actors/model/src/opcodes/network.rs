@@ -1,11 +1,11 @@
-//! Opcodes on networks. A network is named by its name or its id.
+//! Opcodes on networks. A network is identified by its name or UUID.
 
 use super::declare::opcode;
 use crate::config::{Address, AddressRange, MacPrefix, NicMode, OrNone, Subnet};
 use crate::names::{GroupName, NetworkName};
 
 opcode! {
-    /// Creates a network (O71). Unlike in Ganeti, an IPv6 subnet alone is enough.
+    /// Creates a network. Unlike in Ganeti, an IPv6 subnet alone is enough.
     NetworkAdd(network_name) {
         network_name: NetworkName,
         /// The IPv4 subnet.
@@ -26,7 +26,7 @@ opcode! {
 }
 
 opcode! {
-    /// Removes a network that no group is connected to (O72).
+    /// Removes a network that no group is connected to.
     NetworkRemove(network_name) {
         network_name: NetworkName,
     }
@@ -36,16 +36,16 @@ opcode! {
 }
 
 opcode! {
-    /// Gives a network another name (O73).
+    /// Renames a network.
     NetworkRename(network_name) {
         network_name: NetworkName,
-        /// No other network may have it.
+        /// Must not be in use.
         new_name: NetworkName,
     }
 }
 
 opcode! {
-    /// Changes a network (O74). Absent values stay; the word `none` removes one.
+    /// Changes a network. Absent values stay; the word `none` removes one.
     NetworkSetParams(network_name) {
         network_name: NetworkName,
         gateway: Option<OrNone<Address>>,
@@ -80,20 +80,20 @@ impl NetworkSetParams {
 }
 
 opcode! {
-    /// Lets the instances of a node group use a network (O75).
+    /// Lets the instances of a node group use a network.
     NetworkConnect(network_name) {
         group_name: GroupName,
         network_name: NetworkName,
         network_mode: NicMode,
         network_link: String,
         network_vlan: String = String::new(),
-        /// Refuse if an interface of the group has one of its addresses without belonging to it.
+        /// Refuse if a NIC in the group uses an address of the network without belonging to it.
         conflicts_check: bool = true,
     }
 }
 
 opcode! {
-    /// Disconnects a node group whose instances do not use the network (O76).
+    /// Disconnects a node group whose instances do not use the network.
     NetworkDisconnect(network_name) {
         group_name: GroupName,
         network_name: NetworkName,

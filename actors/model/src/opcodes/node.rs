@@ -11,12 +11,12 @@ use crate::params::MigrationMode;
 use crate::storage_units::StorageKind;
 
 opcode! {
-    /// Adds a node that has presented its join token (O22). Submitted by the cluster actor when
+    /// Adds a node that has presented its join token. Submitted by the cluster actor when
     /// that happens, never by a client.
     NodeAdd(node_name) {
-        /// Its name, as in the token.
+        /// The name from the token.
         node_name: NodeName,
-        /// Its id, as in the token.
+        /// The UUID from the token.
         node_uuid: NodeUuid,
         /// Where its daemon listens, `host:port`.
         address: String,
@@ -24,7 +24,7 @@ opcode! {
         secret_hash: String,
         /// SHA-256 of its certificate request, hexadecimal.
         key_hash: String,
-        /// What it is to be like, as in the token.
+        /// The join options from the token.
         terms: NodeTerms,
         /// For a node that rejoins the cluster: what changes, as in the token.
         readd: Option<Box<NodeChange>>,
@@ -34,30 +34,30 @@ opcode! {
 }
 
 opcode! {
-    /// Removes a node that runs nothing (O21).
+    /// Removes a node that runs nothing.
     NodeRemove(node_name) {
         node_name: NodeName as Existing,
     }
 }
 
 opcode! {
-    /// Lists the logical volumes of nodes (O23).
+    /// Lists the logical volumes of nodes.
     NodeQueryvols {
         /// Columns of the answer: node, phys, vg, name, size, instance.
         output_fields: Vec<String>,
-        /// Of which nodes; none are all.
+        /// The nodes to query. If empty, all.
         nodes: Vec<NodeName> as Existing,
     }
 }
 
 opcode! {
-    /// Lists where nodes keep disks (O24).
+    /// Lists the storage units of nodes.
     NodeQueryStorage {
         /// Columns of the answer: node, type, name, size, used, free, allocatable.
         output_fields: Vec<String>,
-        /// Of which kind; without one, where the disks of the default template are.
+        /// If unset, the storage type of the default disk template.
         storage_type: Option<StorageKind>,
-        /// Of which nodes; none are all.
+        /// The nodes to query. If empty, all.
         nodes: Vec<NodeName> as Existing,
         /// Only the unit of this name.
         name: Option<String>,
@@ -65,27 +65,25 @@ opcode! {
 }
 
 opcode! {
-    /// Changes a storage unit of a node (O25).
+    /// Changes a storage unit of a node.
     NodeModifyStorage(node_name) {
-        /// The node.
         node_name: NodeName as Existing,
-        /// Of which kind it is; only `lvm-pv` can be changed.
+        /// Only `lvm-pv` can be changed.
         storage_type: StorageKind,
-        /// Its name: the path of a device.
+        /// The path of the device.
         name: String,
-        /// What changes; only `allocatable`.
+        /// The new values; only `allocatable` is supported.
         changes: BTreeMap<String, bool>,
     }
 }
 
 opcode! {
-    /// Removes missing devices from a volume group (O26).
+    /// Removes missing devices from a volume group.
     RepairNodeStorage(node_name) {
-        /// The node.
         node_name: NodeName as Existing,
-        /// Of which kind it is; only `lvm-vg` can be repaired.
+        /// Only `lvm-vg` can be repaired.
         storage_type: StorageKind,
-        /// The name of the group.
+        /// The name of the volume group.
         name: String,
         /// Also remove the volumes that have data on a missing device.
         ignore_consistency: bool,
@@ -93,19 +91,19 @@ opcode! {
 }
 
 opcode! {
-    /// Changes a node (O27). What is not said stays as it is.
+    /// Changes a node. Unset fields stay unchanged.
     NodeSetParams(node_name) {
         node_name: NodeName as Existing,
-        /// Let the master have a secondary address where no node has one, or none where all have.
-        /// When a node is marked offline: wait for nothing that it still does.
+        /// Allow the master to gain a secondary address when no node has one, or to lose it when
+        /// all have one. When marking a node offline, do not wait for its running calls.
         force: bool,
-        /// Whether it holds the log.
+        /// Whether the node is a master candidate, and so a Raft member.
         master_candidate: Option<bool>,
-        /// Whether it is not to be talked to.
+        /// Whether the master stops contacting the node.
         offline: Option<bool>,
         /// Whether it gets no new instances.
         drained: Option<bool>,
-        /// Make another node a candidate in its place, if it is needed.
+        /// Promote another node to master candidate if necessary.
         auto_promote: bool,
         /// Whether it may become a candidate.
         master_capable: Option<bool>,
@@ -113,23 +111,23 @@ opcode! {
         vm_capable: Option<bool>,
         /// Address to replicate disks over.
         secondary_ip: Option<IpAddr>,
-        /// Its own parameters that change; `default` takes one away.
+        /// Changes to the node's own parameters; the value `default` removes one.
         ndparams: Option<BTreeMap<String, String>> as Typed,
-        /// Whether it is noted as having power; refused where no helper can switch it.
+        /// Sets the recorded power state. Refused if the node has no out-of-band helper.
         powered: Option<bool>,
-        /// What hypervisors have of it, where that changes.
+        /// Changes to the hypervisor state.
         hv_state: Option<States>,
-        /// What storages have of it, where that changes.
+        /// Changes to the storage state.
         disk_state: Option<States>,
-        /// Whether it votes without ever being the master. Ganeti has no such nodes.
+        /// Whether the node votes in elections but never serves as master. Not in Ganeti.
         witness: Option<bool>,
-        /// Where its daemon is reached from now on, `host:port`. Ganeti takes it from the name.
+        /// The new address of the node's daemon, `host:port`. Ganeti resolves the name instead.
         address: Option<String>,
     }
 }
 
 impl NodeSetParams {
-    /// Changes nothing of this node yet.
+    /// Changes nothing yet.
     #[must_use]
     pub fn new(node_name: NodeName) -> Self {
         Self {
@@ -151,8 +149,8 @@ impl NodeSetParams {
         }
     }
 
-    /// Whether nothing is to change. What only says how to change something is nothing, nor is
-    /// power, as in Ganeti.
+    /// Whether the opcode requests no change. Modifiers such as `force` do not count and, as in
+    /// Ganeti, neither does `powered`.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let Self { force, auto_promote, powered, .. } = self.clone();
@@ -161,14 +159,14 @@ impl NodeSetParams {
 }
 
 opcode! {
-    /// Submits a migration for each instance that has this primary node (O29).
+    /// Submits a migration for each instance that has this primary node.
     NodeMigrate(node_name) {
         node_name: NodeName as Existing,
-        /// `None` is what the hypervisor is set to.
+        /// `None` uses the hypervisor parameter `migration_mode`.
         mode: Option<MigrationMode>,
-        /// The same, as old clients say it.
+        /// The form of `mode` that old clients use.
         live: Option<bool>,
-        /// For instances whose disks every node sees.
+        /// The new primary node for instances on shared storage.
         target_node: Option<NodeName> as Existing,
         /// Chooses that node if it is not named; `None` is the cluster's default.
         iallocator: Option<String>,
@@ -178,20 +176,20 @@ opcode! {
     }
 }
 
-/// Which instances leave a node (O101).
+/// Which instances leave a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum EvacuationMode {
-    /// Those that run there.
+    /// Instances whose primary node it is.
     PrimaryOnly,
-    /// Those that have a replica there.
+    /// Instances whose secondary node it is.
     SecondaryOnly,
     All,
 }
 
 opcode! {
-    /// Submits jobs that move instances to other nodes of the same group (O30).
+    /// Submits jobs that move instances to other nodes of the same group.
     NodeEvacuate(node_name) {
         node_name: NodeName as Existing,
         mode: EvacuationMode,
@@ -207,20 +205,20 @@ opcode! {
 }
 
 opcode! {
-    /// Resets the machine of a node at once, like its reset button (O28).
+    /// Resets the machine of a node at once, like its reset button.
     NodePowercycle(node_name) {
         node_name: NodeName as Existing,
-        /// Also if it is the master.
+        /// Proceed even if the node is the master.
         force: bool,
     }
 }
 
 opcode! {
-    /// Runs a program from the directory of restricted commands on nodes (O20). The answer has a
+    /// Runs a program from the directory of restricted commands on nodes. The answer has a
     /// pair for each node: whether the program succeeded, and its output or the error.
     RestrictedCommand {
         nodes: Vec<NodeName> as Existing,
-        /// The name of its file.
+        /// The program's file name.
         command: String,
         /// Lock the nodes exclusively, so that no other job uses them meanwhile.
         use_locking: bool,

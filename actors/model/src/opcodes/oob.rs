@@ -1,36 +1,36 @@
-//! The opcode on the power and the health of machines.
+//! The opcode that controls the power of machines and queries their health.
 
 use super::declare::opcode;
 use crate::names::NodeName;
 use crate::oob::OobAction;
 use crate::units::{Millis, Seconds};
 
-/// How long the helper may take where nothing is said (X201).
+/// The default timeout of the out-of-band helper.
 pub const OOB_TIMEOUT: Millis = Millis(60_000);
 
-/// Longest time that may be given to it: an hour. Machines are locked meanwhile; nothing that
-/// switches one takes longer.
+/// The highest accepted timeout, one hour. The nodes are locked meanwhile, and no power operation
+/// takes longer.
 pub const OOB_TIMEOUT_MAX: Millis = Millis(3_600_000);
 
-/// Pause after switching one machine on, so that not all draw their first current at once.
+/// The default delay between powering on two machines, which spreads out their inrush current.
 pub const OOB_POWER_DELAY: Millis = Millis(2_000);
 
 opcode! {
-    /// Asks the out-of-band helper about machines, or has it switch them (O19).
+    /// Runs the out-of-band helper to query machines or control their power.
     OobCommand {
-        /// Of which nodes; none are all, where machines are switched off all but the master.
+        /// If empty, all nodes; commands that power off then skip the master.
         node_names: Vec<NodeName> as Existing,
-        /// What.
+        /// The command for the helper.
         command: OobAction,
-        /// How long the helper may take for each; at most [`OOB_TIMEOUT_MAX`].
+        /// How long the helper may take for each node; at most [`OOB_TIMEOUT_MAX`].
         timeout: Seconds = Seconds(OOB_TIMEOUT),
-        /// Switch off also what is not marked offline.
+        /// Power off even nodes that are not marked offline.
         ignore_status: bool,
-        /// Pause between machines that are switched on; at most [`OOB_TIMEOUT_MAX`].
+        /// The delay between powering on two machines; at most [`OOB_TIMEOUT_MAX`].
         power_delay: Seconds = Seconds(OOB_POWER_DELAY),
-        /// Only for nodes that do not answer: fail unless the helper says afterwards that each
-        /// machine is off, and mark it offline then. Takes no locks of nodes, because whoever holds
-        /// them may be waiting for that very machine. Not in Ganeti.
+        /// Fence nodes that do not answer: fail unless the helper confirms that each machine is
+        /// off, and then mark it offline. Takes no node locks, because the jobs that hold them may
+        /// be waiting for that very machine. Not in Ganeti.
         prove: bool,
     }
 }

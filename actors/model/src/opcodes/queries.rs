@@ -1,16 +1,16 @@
-//! Opcodes that only read. Ganeti's programs submit them; our commands ask the master directly.
+//! Read-only opcodes. Ganeti's programs submit them; Gantry's commands query the master directly.
 
 use super::declare::opcode;
 use crate::names::InstanceName;
 
 opcode! {
-    /// Answers with the settings of the cluster, as `/2/info` has them (O3).
+    /// Returns the cluster's settings in the format of `/2/info`.
     #[derive(Default)]
     ClusterQuery {}
 }
 
 opcode! {
-    /// Answers with the table of the cluster (O17).
+    /// Returns fields of the cluster as a table.
     Query(what) {
         /// Must be `cluster`.
         what: String,
@@ -25,7 +25,7 @@ opcode! {
 }
 
 opcode! {
-    /// Answers with the definitions of the fields of a table (O18).
+    /// Returns the field definitions of a table.
     QueryFields(what) {
         /// Which table, such as `instance`.
         what: String,
@@ -35,14 +35,14 @@ opcode! {
 }
 
 opcode! {
-    /// Answers with the way to the console of a running instance (O43).
+    /// Returns how to connect to the console of a running instance.
     InstanceConsole(instance_name) {
         instance_name: InstanceName as Existing,
     }
 }
 
 opcode! {
-    /// Answers with all details of instances, by name (O47). It takes no locks.
+    /// Returns all details of instances, by name. It takes no locks.
     InstanceQueryData {
         /// If empty, all.
         instances: Vec<InstanceName> as Existing,
@@ -55,7 +55,7 @@ opcode! {
 }
 
 opcode! {
-    /// Answers with the tags of an object (O62).
+    /// Returns the tags of an object.
     TagsGet(kind) {
         /// `cluster`, `node`, `nodegroup`, `instance` or `network`.
         kind: String,
@@ -68,7 +68,7 @@ opcode! {
 }
 
 opcode! {
-    /// Answers with pairs of an object's path and a tag in which a pattern is found (O63).
+    /// Returns the tags that match a pattern, each with the path of its object.
     TagsSearch(pattern) {
         /// A regular expression.
         pattern: String,

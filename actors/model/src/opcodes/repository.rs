@@ -1,17 +1,17 @@
 //! Opcodes on repositories and their backups. Ganeti has none. The restore of an instance is an
 //! import.
 //!
-//! A `repository` of `None` is the only one that the cluster has.
+//! If `repository` is `None`, the opcode uses the cluster's only repository.
 
 use super::declare::opcode;
 use crate::names::{InstanceName, RepositoryName};
 use crate::params::SecretParams;
 
 opcode! {
-    /// Adds a repository, or changes what is given of one.
+    /// Adds a repository, or changes the given settings of an existing one.
     RepositorySet(name) {
         name: RepositoryName,
-        /// Adds one here: an absolute path, or `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
+        /// Adds it at this location: an absolute path, or `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
         place: Option<String>,
         /// `key`, and for S3 `access_key` and `secret_key`. Without `place`, `key` is a new key.
         secrets: SecretParams as Secret,
@@ -19,11 +19,11 @@ opcode! {
         region: Option<String>,
         /// How many of the latest backups of each instance are kept.
         keep_last: Option<u32>,
-        /// For how many days the last backup is kept.
+        /// For how many days the last backup of each day is kept.
         keep_daily: Option<u32>,
-        /// For how many weeks.
+        /// For how many weeks the last backup of each week is kept.
         keep_weekly: Option<u32>,
-        /// For how many months.
+        /// For how many months the last backup of each month is kept.
         keep_monthly: Option<u32>,
         /// Times in UTC such as `02:30,14:30`, or `none`.
         schedule: Option<String>,
@@ -58,7 +58,7 @@ opcode! {
     /// Lists all backups of an instance, or the latest of each.
     BackupCatalog {
         repository: Option<RepositoryName>,
-        /// It need not exist any more.
+        /// The instance need not exist any more.
         instance_name: Option<InstanceName>,
     }
 }
@@ -68,11 +68,11 @@ opcode! {
     BackupRestoreDisks(instance_name) {
         instance_name: InstanceName as Existing,
         repository: Option<RepositoryName>,
-        /// The instance whose backup is used; `None` is the same.
+        /// The instance whose backup is used; `None` is `instance_name`.
         source: Option<InstanceName>,
         /// The id of the backup; `None` is the latest.
         backup: Option<String>,
-        /// Their indexes, the same in the backup and the instance; all if there are none.
+        /// The disk indexes, which are the same in the backup and the instance. If empty, all.
         disks: Vec<u32>,
     }
 }

@@ -9,36 +9,36 @@ use crate::names::{InstanceName, NodeName};
 use crate::opcodes::JobStatus;
 use crate::reasons::Reason;
 
-/// Highest urgency of a job (row Q30); lower numbers are more urgent.
+/// The highest priority of a job; lower numbers are more urgent.
 pub const PRIORITY_HIGHEST: i8 = -20;
-/// Lowest urgency of a job (row Q30).
+/// The lowest priority of a job.
 pub const PRIORITY_LOWEST: i8 = 19;
 
-/// The urgencies that may be submitted (O93): high, normal, low. Others come by changing that of a
-/// job, which is asked of the few that need it.
+/// The priorities that may be submitted: high, normal and low. Other values are only reached by
+/// changing the priority of an existing job.
 pub const PRIORITIES_SUBMITTED: [i8; 3] = [-10, 0, 10];
 
-/// A dependency on another job (O94, Q33).
+/// A dependency on another job.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Dependency {
-    /// The other job; 0 where `back` says which.
+    /// The other job; 0 if `back` is set.
     pub job: JobId,
-    /// End states that satisfy it; none means any.
+    /// The final statuses that satisfy the dependency; empty means any.
     pub states: Vec<JobStatus>,
-    /// So many numbers before the job's own, which is not known before it is submitted. A job that
-    /// has its number has `job` in place of it.
+    /// A relative dependency: the job N IDs before this one. It is replaced by `job` once this job
+    /// has an ID.
     pub back: Option<u32>,
 }
 
 impl Dependency {
-    /// On a job that has its number.
+    /// A dependency on a job with a known ID.
     #[must_use]
     pub fn on(job: JobId, states: Vec<JobStatus>) -> Self {
         Self { job, states, back: None }
     }
 
-    /// The same for the job of this number; nothing if there can be no such other job.
+    /// Makes a relative dependency of the job `own` absolute; `None` if no such job can exist.
     #[must_use]
     pub fn resolved(&self, own: JobId) -> Option<Self> {
         let job = match self.back {
@@ -50,25 +50,26 @@ impl Dependency {
     }
 }
 
-/// What must still hold when an opcode has its locks. Usually that is an id that was given beside
-/// the name of something: what has that name must be it (O97).
+/// A precondition that must hold once an opcode has its locks. Usually a client passed a UUID next
+/// to a name, and the name must still refer to that object. Ganeti's JSON format can express only
+/// `Instance` and `Node`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Expected {
-    /// The primary node of an instance is out of service. Ganeti's form of opcodes cannot say this.
+    /// The primary node of an instance is out of service.
     PrimaryOut {
         instance: InstanceName,
         /// Whether it is offline, rather than drained.
         offline: bool,
     },
-    /// An instance has not changed since a client read it. Ganeti's form cannot say this either.
+    /// An instance has not changed since a client read it.
     Serial { instance: InstanceName, uuid: InstanceUuid, serial: u64 },
-    /// An instance has the tag for which a user may act on it. Nor can it say this.
+    /// An instance has the tag that permits the user to operate it.
     Tagged { instance: InstanceName, tag: String },
-    /// The same for the name of the group of its primary node.
+    /// An instance's primary node is in the group that permits the user to operate it.
     InGroup { instance: InstanceName, group: String },
-    /// Of an instance.
+    /// The instance with this name has this UUID.
     Instance {
         /// Its name.
         name: InstanceName,
@@ -84,13 +85,13 @@ pub enum Expected {
     },
 }
 
-/// What every opcode takes (O90–O97).
+/// The parameters that all opcodes have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpCommon {
     /// Stop after the check.
     pub dry_run: bool,
-    /// Urgency.
+    /// Lower is more urgent.
     pub priority: i8,
     /// Jobs that must end first.
     pub depends: Vec<Dependency>,
@@ -98,9 +99,9 @@ pub struct OpCommon {
     pub comment: Option<String>,
     /// Who asked for it and why.
     pub reason: Vec<Reason>,
-    /// How much hooks and scripts of an OS say; nothing of them is run yet.
+    /// The verbosity of hooks and OS scripts.
     pub debug_level: u32,
-    /// Ids that were given beside names.
+    /// Preconditions, such as UUIDs that were passed next to names.
     pub expected: Vec<Expected>,
 }
 
@@ -108,9 +109,7 @@ pub struct OpCommon {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpRequest {
-    /// What to do.
     pub op: OpCode,
-    /// And how.
     pub common: OpCommon,
 }
 
@@ -185,12 +184,12 @@ fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<
     named.iter().find(|(_, other)| **other == *name).map(|(field, _)| *field)
 }
 
-/// The field of Ganeti for the id of what another field names (O97).
+/// Ganeti's UUID field that belongs to the name field `name_field`. Panics if there is none.
 pub(super) fn id_field(named: &str) -> &'static str {
     twin_of(named).expect("only fields with such a twin are read with their ids")
 }
 
-/// The same for any field; a client may expect an id of what any field names.
+/// Ganeti's UUID field that belongs to `name_field`, if there is one.
 fn twin_of(named: &str) -> Option<&'static str> {
     Some(match named {
         "instance_name" => "instance_uuid",
@@ -224,10 +223,10 @@ impl<T: Into<OpCode>> From<T> for OpRequest {
     }
 }
 
-/// A job to be made.
+/// A job to be submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewJob {
-    /// Its opcodes; at least one.
+    /// Never empty.
     pub ops: Vec<OpRequest>,
 }

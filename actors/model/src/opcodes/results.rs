@@ -1,7 +1,7 @@
 //! The results of opcodes.
 //!
-//! Jobs store results as JSON in Ganeti's shapes, which scripts read. Many of these shapes are
-//! lists by position; the types here give the positions names.
+//! Jobs store results as JSON in Ganeti's formats, which scripts read. Many of these formats are
+//! positional lists; the types here give the positions names.
 
 use std::collections::BTreeMap;
 
@@ -98,13 +98,13 @@ list_struct! {
     /// A parameter that an opcode has changed.
     ParameterChange {
         name: String,
-        /// The new value, for people.
+        /// The new value, formatted for display.
         value: String,
     }
 }
 
 impl ParameterChange {
-    /// Ganeti's list has no place for this information, so it is a last change with this name.
+    /// Ganeti's format has no field for this information, so it is a last entry with this name.
     const NEEDS_RESTART: &str = "needs_restart";
 
     /// The entry that lists the changes which a running guest only gets at its next start.
@@ -192,7 +192,7 @@ list_struct! {
     /// A volume that a node should have.
     MissingVolume {
         node: String,
-        /// Its location, for people.
+        /// Its location, formatted for display.
         volume: String,
     }
 }

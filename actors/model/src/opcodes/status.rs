@@ -2,29 +2,25 @@
 
 use serde::{Deserialize, Serialize};
 
-/// State of an opcode, and of a job (Q20).
+/// The status of an opcode or a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum JobStatus {
-    /// Not begun.
     Queued,
-    /// Waits for locks or for a node. Not durable: only the leader knows.
+    /// Waiting for locks or for a node. Not durable: only the leader knows.
     Waiting,
-    /// Asked to stop, has not stopped yet.
+    /// Asked to stop, but not stopped yet.
     Canceling,
-    /// Has begun to act.
+    /// Executing its steps.
     Running,
-    /// Stopped before it did anything.
+    /// Stopped on request.
     Canceled,
-    /// Done.
     Success,
-    /// Failed.
     Error,
 }
 
 impl JobStatus {
-    /// All of them.
     pub const ALL: [Self; 7] = [
         Self::Queued,
         Self::Waiting,
@@ -35,7 +31,7 @@ impl JobStatus {
         Self::Error,
     ];
 
-    /// Ganeti's word.
+    /// The name of the status in Ganeti.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -49,13 +45,13 @@ impl JobStatus {
         }
     }
 
-    /// Whether nothing will change any more.
+    /// Whether the status will never change again.
     #[must_use]
     pub fn is_final(self) -> bool {
         matches!(self, Self::Canceled | Self::Success | Self::Error)
     }
 
-    /// The state of a job from those of its opcodes, left to right (Q21).
+    /// Derives the status of a job from the statuses of its opcodes, in order.
     #[must_use]
     pub fn of_job(ops: impl IntoIterator<Item = Self>) -> Self {
         let mut status = Self::Queued;

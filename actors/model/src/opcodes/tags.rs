@@ -1,4 +1,4 @@
-//! Opcodes on tags (S197).
+//! Opcodes on tags.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -10,15 +10,14 @@ use crate::tags::TagObject;
 
 const KINDS: &str = "`cluster`, `node`, `nodegroup`, `instance` or `network`.";
 
-/// Two fields of Ganeti's, `kind` and `name`, say whose tags are meant. Here they are one value,
-/// which is why these opcodes are not declared like the others.
+/// Declares a tag opcode. Ganeti's fields `kind` and `name` are a single value here, so `opcode!`
+/// cannot be used.
 macro_rules! on_tags {
     ($($(#[$doc:meta])* $name:ident)*) => { $(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct $name {
-            /// Whose.
             #[serde(flatten)]
             pub object: TagObject,
             pub tags: Vec<String>,
@@ -63,8 +62,8 @@ macro_rules! on_tags {
 }
 
 on_tags! {
-    /// Adds tags to an object (O64). Those that it has already are fine.
+    /// Adds tags to an object. Tags that it already has are ignored.
     TagsSet
-    /// Removes tags of an object (O65). It must have them all.
+    /// Removes tags from an object, which must have all of them.
     TagsDel
 }

@@ -9,24 +9,25 @@ use crate::names::{GroupName, InstanceName, NodeName};
 use crate::params::{HypervisorKind, SecretParams};
 use crate::units::{Millis, Seconds};
 
-/// Longest delay: a day. Longer is a mistake in the unit; it would hold locks for weeks.
+/// The longest delay, one day. A longer one probably uses the wrong unit of time, and would hold
+/// locks for weeks.
 pub const DELAY_MAX: Millis = Millis(24 * 3600 * 1000);
 
 opcode! {
-    /// Waits on the master, on nodes, or both (O66).
+    /// Waits on the master, on nodes, or both.
     TestDelay(duration) {
-        /// How long each time; more than 0, at most [`DELAY_MAX`].
+        /// The length of each wait; more than 0, at most [`DELAY_MAX`].
         duration: Seconds,
         /// Wait on the master.
         on_master: bool = true,
         /// Wait on these nodes, one after the other.
         on_nodes: Vec<NodeName> as Existing,
-        /// How often; 0 is once without numbering.
+        /// The number of repetitions; 0 waits once, without numbering the iteration.
         repeat: u32 = 0,
         /// Take no node locks.
         no_locks: bool = true,
-        /// Wait on the master only, at a socket: whoever connects to it and sends a byte, or closes
-        /// the connection, ends the wait and all that would follow. The job's log names the socket.
+        /// Wait on the master only, listening on a socket that the job's log names. A client that
+        /// connects and sends a byte or disconnects ends this wait and all later ones.
         interruptible: bool,
     }
 }
@@ -45,7 +46,7 @@ impl Default for TestDelay {
 }
 
 opcode! {
-    /// Locks the master's node, writes lines to its job's log, and answers `true` (O68).
+    /// Locks the master's node, writes lines to its job's log, and returns `true`.
     TestJqueue {
         /// At most 100.
         log_messages: Vec<String>,
@@ -56,24 +57,24 @@ opcode! {
 }
 
 opcode! {
-    /// Names the secret parameters that it was given; fails without any (O69).
+    /// Names the secret parameters that it received; fails if there are none.
     TestOsParams {
         osparams_secret: SecretParams as Secret,
     }
 }
 
-/// Which side of an allocator is shown (O115).
+/// Whether the input or the output of an allocator is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum AllocatorDirection {
-    /// The document that it is given.
+    /// The allocator's input.
     In,
-    /// Its answer.
+    /// The allocator's output.
     Out,
 }
 
-/// What an allocator is asked for (O115).
+/// What an allocator is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -91,7 +92,7 @@ pub enum AllocatorMode {
 }
 
 opcode! {
-    /// Answers with the input or output of an allocator, as text, and changes nothing (O67).
+    /// Returns the input or output of an allocator as text, and changes nothing.
     TestAllocator(name) {
         direction: AllocatorDirection,
         mode: AllocatorMode,
@@ -101,7 +102,7 @@ opcode! {
         instances: Vec<InstanceName>,
         /// `None` is the cluster's default.
         iallocator: Option<String>,
-        /// Of a new instance, in MiB. Here and below, `None` is the cluster's default.
+        /// The memory of a new instance, in MiB. Here and below, `None` is the cluster's default.
         memory: Option<u32>,
         vcpus: Option<u32>,
         spindle_use: Option<u32>,
@@ -122,10 +123,10 @@ opcode! {
 
 #[cfg(feature = "next-version")]
 opcode! {
-    /// What only the version after this one knows.
+    /// An opcode that only the next version supports.
     #[derive(Default)]
     TestNext(note) {
-        /// Answered again as the result.
+        /// Returned as the result.
         note: String = String::new(),
     }
 }

@@ -1,5 +1,6 @@
-//! Backend parameters: what a guest gets whatever runs it (P10). Six plain values, so their
-//! overrides are not sparse.
+//! Backend parameters: the settings of a guest that do not depend on the hypervisor.
+//!
+//! There are only six, so their overrides are a plain struct instead of a sparse map.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::value::{ANY_NUMBER, ParamError, ParamKind, ParamRef, ParamType};
 
 macro_rules! backend_parameters {
     ($($(#[$doc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;)*) => {
-        /// Backend parameters: what a guest gets whatever runs it.
+        /// The settings of a guest that do not depend on the hypervisor.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct BackendParams { $($(#[$doc])* pub $field: $ty,)* }
@@ -50,7 +51,7 @@ macro_rules! backend_parameters {
             }
         }
 
-        /// What differs from the defaults.
+        /// The backend parameters that differ from the defaults.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct BackendOverrides { $(
@@ -63,7 +64,7 @@ macro_rules! backend_parameters {
             /// Sets one parameter from text.
             ///
             /// # Errors
-            /// When there is no such parameter, or it does not accept the text.
+            /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
                 let (_, spec) = super::set::known::<BackendParams>(name)?;
                 let value = spec.kind.read(text).ok_or_else(|| ParamError::BadValue {
@@ -78,10 +79,10 @@ macro_rules! backend_parameters {
                 Ok(())
             }
 
-            /// Lets one parameter have its default again.
+            /// Removes the override of one parameter.
             ///
             /// # Errors
-            /// When there is no such parameter.
+            /// A [`ParamError`] if the parameter is unknown.
             pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
                 super::set::known::<BackendParams>(name)?;
                 $(if name == stringify!($field) {
@@ -90,7 +91,7 @@ macro_rules! backend_parameters {
                 Ok(())
             }
 
-            /// The defaults with these overrides.
+            /// Returns `defaults` with these overrides applied.
             #[must_use]
             pub fn over(&self, defaults: &BackendParams) -> BackendParams {
                 BackendParams { $($field: self.$field.unwrap_or(defaults.$field),)* }
@@ -118,7 +119,7 @@ backend_parameters! {
     maxmem: u32 = Number(1_024), ANY_NUMBER;
     /// Memory it can be ballooned down to, MiB.
     minmem: u32 = Number(1_024), ANY_NUMBER;
-    /// Spindles it is counted for.
+    /// How many spindles the instance counts for during placement.
     spindle_use: u32 = Number(1), ANY_NUMBER;
     /// Virtual CPUs.
     vcpus: u32 = Number(1), ANY_NUMBER;

@@ -1,4 +1,4 @@
-//! Parameters of lxc (H107–H113) and chroot (H114). See `docs/containers.md`.
+//! Parameters of the lxc and chroot hypervisors. See `docs/containers.md`.
 
 use super::cpu_mask::{CpuMask, CpuSet};
 use super::hypervisor::HypervisorParams;
@@ -11,27 +11,27 @@ use super::value::{ParamError, ParamRef, ParamType};
 const DEVICES: &str =
     "c 1:3 rw,c 1:5 rw,c 1:7 rw,c 1:8 rw,c 1:9 rw,c 1:10 rw,c 5:0 rw,c 5:1 rw,c 5:2 rw,c 136:* rw";
 
-/// Keys by which Gantry finds, limits and shows a container.
+/// Configuration keys that Gantry manages to find, limit and attach to a container.
 const OWN_KEYS: [&str; 5] =
     ["lxc.cgroup.dir", "lxc.cgroup.relative", "lxc.console", "lxc.include", "lxc.rootfs"];
 
 parameter_set! {
     /// Parameters of LXC containers.
     LxcParams {
-        /// Processors of the node, as many as there are virtual CPUs; empty is any.
+        /// The node's processors to use, one for each virtual CPU; empty allows any.
         cpu_mask: String = Text(""), Token;
-        /// Devices that it may use, such as `c 1:3 rw`, separated by commas.
+        /// Devices that the container may use, such as `c 1:3 rw`, separated by commas.
         devices: String = Text(DEVICES), Text;
-        /// Capabilities that its root user lacks, separated by commas.
+        /// Capabilities that the container's root user loses, separated by commas.
         drop_capabilities: String = Text("mac_override,sys_boot,sys_module,sys_time,sys_admin"),
             Token;
-        /// Controllers of cgroup 2 that it gets beside cpu, cpuset and memory.
+        /// cgroup 2 controllers in addition to cpu, cpuset and memory.
         extra_cgroups: String = Text(""), Token;
         /// More lines of LXC's configuration, separated by commas.
         extra_config: String = Text(""), Text;
         /// Terminals for `lxc-console`.
         num_ttys: u32 = Number(6), Number(0, 64);
-        /// Seconds that LXC may take to start it.
+        /// Seconds that LXC may take to start the container.
         startup_timeout: u32 = Number(30), Number(1, 240);
     }
 }
@@ -66,7 +66,7 @@ impl HypervisorParams for LxcParams {
 }
 
 impl LxcParams {
-    /// The parts of a value that is a list.
+    /// The items of a comma-separated list.
     pub fn items(list: &str) -> impl Iterator<Item = &str> {
         list.split(',').map(str::trim).filter(|item| !item.is_empty())
     }

@@ -1,15 +1,15 @@
-//! Masks of processors (H54): `all`, `0-2,5`, or one per virtual CPU: `0-1:all:3`.
+//! CPU masks: `all`, `0-2,5`, or one set for each virtual CPU, such as `0-1:all:3`.
 
 /// Highest processor of a node that a mask can name. Linux is built for at most 8,192; a higher
 /// number is a mistake.
 pub const CPU_MAX: u32 = 8_191;
 
-/// Processors for one thread, or for all.
+/// A set of the node's processors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CpuSet {
     /// Any processor.
     All,
-    /// These, rising, each once.
+    /// Sorted, without duplicates.
     Some(Vec<u32>),
 }
 
@@ -32,7 +32,7 @@ impl CpuSet {
         Some(Self::Some(cpus))
     }
 
-    /// As `taskset -c` takes it; nothing for any processor.
+    /// The set in the format of `taskset -c`; `None` for any processor.
     #[must_use]
     pub fn list(&self) -> Option<String> {
         match self {
@@ -45,12 +45,12 @@ impl CpuSet {
     }
 }
 
-/// Digits only: `parse` would take a sign.
+/// Parses digits only; `str::parse` would also accept a sign.
 fn number(text: &str) -> Option<u32> {
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
-/// Processors for a guest.
+/// The processors that a guest is pinned to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CpuMask {
     /// For the guest as a whole.
@@ -59,16 +59,16 @@ pub enum CpuMask {
     PerCpu(Vec<CpuSet>),
 }
 
-/// A text is not a mask of processors.
+/// A text is not a valid CPU mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a CPU mask")]
 pub struct NotACpuMask;
 
 impl CpuMask {
-    /// Reads a mask.
+    /// Parses a mask.
     ///
     /// # Errors
-    /// When it is none.
+    /// [`NotACpuMask`] if the text is malformed or names a processor above [`CPU_MAX`].
     pub fn parse(text: &str) -> Result<Self, NotACpuMask> {
         let sets: Option<Vec<CpuSet>> = text.split(':').map(CpuSet::parse).collect();
         let mut sets = sets.ok_or(NotACpuMask)?;
@@ -78,7 +78,7 @@ impl CpuMask {
         }
     }
 
-    /// For how many virtual CPUs, if for each.
+    /// The number of sets in a per-CPU mask; `None` for a mask of the whole guest.
     #[must_use]
     pub fn n_sets(&self) -> Option<usize> {
         match self {

@@ -1,5 +1,6 @@
-//! Parameters of a hypervisor as an opcode has them: which hypervisor they are for is said beside
-//! them, or known of the instance.
+//! Hypervisor parameters in an opcode, before they are validated for a specific hypervisor.
+//!
+//! Another field of the opcode, or the instance's configuration, determines the hypervisor.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,41 +11,39 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::hypervisor::{HvOverrides, HypervisorKind};
 use super::value::{ParamError, ParamRef, ParamValue};
 
-/// Values by name. Whether a hypervisor takes them is found out by [`GivenParams::of`].
+/// Parameter values by name. [`GivenParams::of`] validates them for a hypervisor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GivenParams(BTreeMap<String, ParamValue>);
 
 impl GivenParams {
-    /// Whether there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds one, or replaces it.
+    /// Adds or replaces a parameter.
     pub fn insert(&mut self, name: String, value: ParamValue) {
         self.0.insert(name, value);
     }
 
-    /// The names.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// Overrides for this hypervisor.
+    /// Converts the parameters to overrides for `hypervisor`.
     ///
     /// # Errors
-    /// Names the first parameter that it does not have, or whose value it does not accept.
+    /// A [`ParamError`] for the first unknown parameter or invalid value.
     pub fn of(&self, hypervisor: HypervisorKind) -> Result<HvOverrides, ParamError> {
         let mut over = HvOverrides::none(hypervisor);
         self.put_into(&mut over)?;
         Ok(over)
     }
 
-    /// Changes overrides.
+    /// Sets these parameters in `overrides`.
     ///
     /// # Errors
-    /// As [`GivenParams::of`].
+    /// See [`GivenParams::of`].
     pub fn put_into(&self, over: &mut HvOverrides) -> Result<(), ParamError> {
         let mut all = self.0.iter();
         all.try_for_each(|(name, value)| over.set(name, &value.as_ref().to_text()))

@@ -1,7 +1,7 @@
 //! The hypervisors, and the parameters of each.
 //!
-//! Adding one: its parameters (`parameter_set!`, and [`HypervisorParams`] for rules that concern
-//! several of them), and one line in the table below.
+//! To add one, declare its parameters with `parameter_set!`, implement [`HypervisorParams`] for
+//! rules that involve several parameters, and add a line to the table below.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +15,15 @@ use super::value::{ParamError, ParamRef};
 use super::xen::{XenHvmParams, XenPvmParams};
 use crate::params::{MigrationMode, RebootBehavior};
 
-/// In what an instance under kvm differs from the cluster's defaults.
+/// The kvm parameters in which an instance differs from the cluster's defaults.
 pub type KvmOverrides = Overrides<KvmParams>;
 
 /// The parameters of a hypervisor.
 pub trait HypervisorParams: ParameterSet {
-    /// Checks each value, and the rules between them; `vcpus` where it is known.
+    /// Checks each value, and the rules between them. `vcpus` is `None` if it is not known.
     ///
     /// # Errors
-    /// Names the first parameter that is wrong, its value, and what would be right.
+    /// A [`ParamError`] for the first invalid or conflicting parameter.
     fn check(&self, _vcpus: Option<u32>) -> Result<(), ParamError> {
         self.check_values()
     }
@@ -43,16 +43,15 @@ macro_rules! hypervisors {
         }
 
         impl HypervisorKind {
-            /// All of them.
             pub const ALL: [Self; [$($word),*].len()] = [$(Self::$Kind),*];
 
-            /// Ganeti's word.
+            /// The name of the hypervisor in Ganeti.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$Kind => $word,)* }
             }
 
-            /// Its parameters.
+            /// The specifications of the hypervisor's parameters.
             #[must_use]
             pub fn specs(self) -> &'static [ParamSpec] {
                 match self { $(Self::$Kind => $Params::SPECS,)* }
@@ -73,11 +72,11 @@ macro_rules! hypervisors {
                 match kind { $(HypervisorKind::$Kind => named(&self.$field),)* }
             }
 
-            /// Checks those of each hypervisor. How many virtual CPUs there are is known of an
-            /// instance only.
+            /// Checks the defaults of each hypervisor, except for rules that need an instance's
+            /// number of virtual CPUs.
             ///
             /// # Errors
-            /// Names the first parameter that is wrong, its value, and what would be right.
+            /// A [`ParamError`] for the first invalid or conflicting parameter.
             pub fn check(&self) -> Result<(), ParamError> {
                 $(self.$field.check(None)?;)*
                 Ok(())
@@ -89,7 +88,7 @@ macro_rules! hypervisors {
             }
         }
 
-        /// What changes of the defaults; what is not said stays as it is.
+        /// A change to the defaults. Unset parameters stay unchanged.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(deny_unknown_fields)]
@@ -102,7 +101,7 @@ macro_rules! hypervisors {
         }
 
         impl DefaultsChange {
-            /// The defaults with this change.
+            /// Returns `defaults` with this change applied.
             #[must_use]
             pub fn over(&self, defaults: &HypervisorDefaults) -> HypervisorDefaults {
                 let mut changed = defaults.clone();
@@ -112,7 +111,7 @@ macro_rules! hypervisors {
                 changed
             }
 
-            /// Adds what changes for one hypervisor; gives what was there for it before.
+            /// Sets the change for one hypervisor, and returns the change that it replaces.
             pub fn put(&mut self, over: HvOverrides) -> Option<HvOverrides> {
                 match over {
                     $(HvOverrides::$Kind(over) => {
@@ -137,7 +136,6 @@ macro_rules! hypervisors {
                 match kind { $(HypervisorKind::$Kind => Self::$Kind(Overrides::default()),)* }
             }
 
-            /// Which hypervisor.
             #[must_use]
             pub fn kind(&self) -> HypervisorKind {
                 match self { $(Self::$Kind(_) => HypervisorKind::$Kind,)* }
@@ -146,20 +144,20 @@ macro_rules! hypervisors {
             /// Sets one parameter from text.
             ///
             /// # Errors
-            /// When there is no such parameter, or it does not accept the text.
+            /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
                 match self { $(Self::$Kind(over) => over.set(name, text),)* }
             }
 
-            /// Lets one parameter have its default again.
+            /// Removes the override of one parameter.
             ///
             /// # Errors
-            /// When there is no such parameter.
+            /// A [`ParamError`] if the parameter is unknown.
             pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
                 match self { $(Self::$Kind(over) => over.unset(name),)* }
             }
 
-            /// The defaults with these overrides.
+            /// Returns `defaults` with these overrides applied.
             #[must_use]
             pub fn over(&self, defaults: &HypervisorDefaults) -> HvParams {
                 match self { $(Self::$Kind(over) => over.over(&defaults.$field).into(),)* }
@@ -187,16 +185,16 @@ macro_rules! hypervisors {
                 match self { $(Self::$Kind(over) => over.get(name),)* }
             }
 
-            /// Whether each value is one that its parameter accepts: what was not typed but sent.
+            /// Checks values that were deserialized, and so have bypassed [`Self::set`].
             ///
             /// # Errors
-            /// Names the first that is not.
+            /// A [`ParamError`] for the first invalid value.
             pub fn check_values(&self) -> Result<(), ParamError> {
                 match self { $(Self::$Kind(over) => over.check_values(),)* }
             }
         }
 
-        /// The parameters that a guest runs with. In boxes, because some sets have over a kilobyte.
+        /// The parameters that a guest runs with. Boxed, because some sets exceed a kilobyte.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "kebab-case")]
@@ -211,13 +209,12 @@ macro_rules! hypervisors {
         })*
 
         impl HvParams {
-            /// Which hypervisor.
             #[must_use]
             pub fn kind(&self) -> HypervisorKind {
                 match self { $(Self::$Kind(_) => HypervisorKind::$Kind,)* }
             }
 
-            /// The same on this machine type. Hypervisors without machine types ignore it.
+            /// Sets the machine type. Hypervisors without machine types ignore it.
             #[must_use]
             pub fn on_machine(mut self, machine: &str) -> Self {
                 let machine = ParamRef::Text(machine);
@@ -227,8 +224,8 @@ macro_rules! hypervisors {
                 self
             }
 
-            /// The same with the accelerator that a guest reports, so that another node does not
-            /// choose its own: an emulated guest hangs if it continues under KVM.
+            /// Pins the accelerator that a running guest reports, so that a migration target does
+            /// not choose its own: an emulated guest hangs if it continues under KVM.
             #[must_use]
             pub fn on_accelerator(mut self, accelerator: &str) -> Self {
                 let flag = if accelerator == "kvm" { "enabled" } else { "disabled" };
@@ -238,7 +235,7 @@ macro_rules! hypervisors {
                 self
             }
 
-            /// The values.
+            /// All parameters with their values.
             #[must_use]
             pub fn values(&self) -> Vec<(&'static str, ParamRef<'_>)> {
                 match self { $(Self::$Kind(params) => named(params.as_ref()),)* }
@@ -247,7 +244,7 @@ macro_rules! hypervisors {
             /// Checks each value, and the rules between them.
             ///
             /// # Errors
-            /// Names the first parameter that is wrong, its value, and what would be right.
+            /// A [`ParamError`] for the first invalid or conflicting parameter.
             pub fn check(&self, vcpus: u32) -> Result<(), ParamError> {
                 match self {
                     $(Self::$Kind(params) => HypervisorParams::check(&**params, Some(vcpus)),)*
@@ -260,7 +257,7 @@ macro_rules! hypervisors {
 hypervisors! {
     /// QEMU, accelerated by KVM where that works.
     Kvm = "kvm", kvm: KvmParams;
-    /// A hypervisor of files, for tests.
+    /// Simulates guests with files, for tests.
     Fake = "fake", fake: FakeParams;
     /// Xen without emulated hardware: PV and PVH.
     XenPvm = "xen-pvm", xen_pvm: XenPvmParams;
@@ -273,10 +270,10 @@ hypervisors! {
 }
 
 impl HypervisorKind {
-    /// Checks the number of disks of a guest (H146).
+    /// Checks the number of disks of a guest.
     ///
     /// # Errors
-    /// When this hypervisor needs another number.
+    /// [`ParamError::Conflict`] if a container or chroot guest does not have exactly one disk.
     pub fn check_disks(self, n_disks: usize) -> Result<(), ParamError> {
         match self {
             Self::Lxc | Self::Chroot if n_disks != 1 => {
@@ -287,13 +284,13 @@ impl HypervisorKind {
         }
     }
 
-    /// Whether disks and interfaces of a running guest can change (H142).
+    /// Whether disks and interfaces of a running guest can change.
     #[must_use]
     pub fn has_hotplug(self) -> bool {
         matches!(self, Self::Kvm | Self::Fake)
     }
 
-    /// From Ganeti's word.
+    /// Parses a name that [`Self::as_str`] returns.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)

@@ -1,5 +1,6 @@
-//! Parameters of kvm (H1–H65): the table. What they mean to QEMU is in `gantry-hv`; which go
-//! together, in [`super::kvm_rules`].
+//! The table of kvm parameters.
+//!
+//! `gantry-hv` translates them for QEMU, and [`super::kvm_rules`] checks their combinations.
 
 use super::choices::Choice;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
@@ -13,24 +14,23 @@ use crate::params::{
     SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression, UsbMouse,
 };
 
-/// Speeds of serial lines (H8).
+/// The valid speeds of the serial console.
 const SERIAL_SPEEDS: &[u32] = &[
     75, 110, 300, 600, 1_200, 1_800, 2_400, 4_800, 9_600, 14_400, 19_200, 28_800, 38_400, 57_600,
     115_200, 230_400, 345_600, 460_800,
 ];
 
-/// The most that `max_memory` can be, in MiB. The address space of QEMU's processors has 1 TiB, of
-/// which devices need a part.
+/// The limit of `max_memory`, in MiB. QEMU's processors address 1 TiB, and devices need part of it.
 const MEMORY_SPACE_MAX: u32 = 896 * 1_024;
 
-/// The most virtual CPUs of a PC under QEMU 7.2.
+/// Maximum number of virtual CPUs of a PC under QEMU 7.2.
 pub const KVM_VCPUS_MAX: u32 = 255;
 
 /// QEMU's name for post-copy, in `migration_caps`.
 pub(super) const POST_COPY: &str = "postcopy-ram";
 
-/// Parameters that no instance may have of its own, under whatever hypervisor: two nodes must agree
-/// on them before either has heard of the instance.
+/// Parameters that no instance may override, under any hypervisor. Two nodes must agree on them
+/// before either knows the instance.
 pub const CLUSTER_ONLY: [&str; 3] = ["migration_bandwidth", "migration_mode", "migration_port"];
 
 parameter_set! {
@@ -42,7 +42,7 @@ parameter_set! {
         boot_order: BootDevice = Text("disk"), BootDevice::KIND;
         /// How disks appear in the guest: `paravirtual` is virtio.
         disk_type: DiskType = Text("paravirtual"), DiskType::KIND;
-        /// Initial RAM disk beside `kernel_path`.
+        /// The initial RAM disk for `kernel_path`.
         initrd_path: String = Text(""), Path;
         /// Command line of the kernel at `kernel_path`.
         kernel_args: String = Text("ro"), Text;
@@ -57,44 +57,44 @@ parameter_set! {
 
         /// Image in the second CD drive.
         cdrom2_image_path: String = Text(""), PathOrUrl;
-        /// How CD drives appear; nothing: as the disks.
+        /// How CD drives appear in the guest; empty uses `disk_type`.
         cdrom_disk_type: Option<DiskType> = Text(""), DiskType::OPTIONAL;
         /// Image in the first CD drive.
         cdrom_image_path: String = Text(""), PathOrUrl;
-        /// Cores of each socket; 0 says nothing.
+        /// Cores per socket; 0 lets QEMU choose.
         cpu_cores: u32 = Number(0), Number(0, 1_024);
         /// Processors of the node that the virtual ones run on.
         cpu_mask: String = Text("all"), CpuMask;
-        /// Sockets; 0 says nothing.
+        /// Number of sockets; 0 lets QEMU choose.
         cpu_sockets: u32 = Number(0), Number(0, 1_024);
-        /// Threads of each core; 0 says nothing.
+        /// Threads per core; 0 lets QEMU choose.
         cpu_threads: u32 = Number(0), Number(0, 1_024);
-        /// Model of the processors, such as `host`. Empty is what all nodes of the group have.
+        /// The CPU model, such as `host`. Empty selects one that all nodes of the group support.
         cpu_type: String = Text(""), Token;
-        /// How QEMU waits for disks.
+        /// QEMU's asynchronous I/O backend.
         disk_aio: DiskAio = Text("threads"), DiskAio::KIND;
         /// Whether the node caches what guests read and write.
         disk_cache: DiskCache = Text("default"), DiskCache::KIND;
-        /// Whether what guests discard is given back to the storage.
+        /// Whether the guest's discard requests reach the storage.
         disk_discard: DiskDiscard = Text("ignore"), DiskDiscard::KIND;
-        /// Which errors of a disk pause the guest instead of reaching it: `enospc` (a full
-        /// storage), `stop` (all) or `report` (none).
+        /// Which disk errors pause the guest instead of being reported to it: `enospc` (storage is
+        /// full), `stop` (all) or `report` (none).
         disk_error: DiskErrorPolicy = Text("enospc"), DiskErrorPolicy::KIND;
         /// What boots the guest. UEFI keeps its variables on a disk named `efivars`.
         firmware: Firmware = Text("bios"), Firmware::KIND;
         /// Image in the floppy drive.
         floppy_image_path: String = Text(""), Path;
-        /// Layout of the keyboard of a display.
+        /// The keyboard layout of the display.
         keymap: String = Text(""), Token;
-        /// More options of QEMU, as typed in a shell.
+        /// Additional QEMU options, as typed in a shell.
         kvm_extra: String = Text(""), Text;
-        /// `enabled` insists on KVM, `disabled` emulates; nothing takes what works.
+        /// `enabled` requires KVM and `disabled` emulates; empty uses KVM if it is available.
         kvm_flag: Option<KvmFlag> = Text(""), KvmFlag::OPTIONAL;
-        /// PCI slots below those of disks and interfaces. Other parameters may need twelve.
+        /// PCI slots reserved below those of disks and NICs. Other devices may need up to twelve.
         kvm_pci_reservations: u32 = Number(12), Number(12, 27);
-        /// MiB up to which a running guest can get more memory; 0 for no hotplug.
+        /// The limit for memory hotplug, in MiB; 0 disables it.
         max_memory: u32 = Number(0), Number(0, MEMORY_SPACE_MAX);
-        /// Number up to which a running guest can get more virtual CPUs; 0 for no hotplug.
+        /// The limit for CPU hotplug; 0 disables it.
         max_vcpus: u32 = Number(0), Number(0, 255);
         /// Directory of huge pages that the memory comes from.
         mem_path: String = Text(""), Path;
@@ -105,7 +105,7 @@ parameter_set! {
         migration_caps: String = Text(""), Token;
         /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
         migration_downtime: u32 = Number(30), Number(0, 2_000_000);
-        /// Whether a guest goes on while it migrates.
+        /// Whether the guest keeps running during a migration.
         migration_mode: MigrationMode = Text("live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_102), Number(1, 65_534);
@@ -115,15 +115,15 @@ parameter_set! {
         numa_nodes: String = Text(""), Token;
         /// The display only accepts passwords from `gnt-instance console --graphical`.
         one_time_password: bool = Flag(false), Flag;
-        /// `exit`: a guest that reboots ends.
+        /// With `exit`, a guest that reboots itself is stopped.
         reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
         /// The root file system of the kernel at `kernel_path`.
         root_path: String = Text("/dev/vda1"), Token;
         /// The controller of SCSI disks.
         scsi_controller_type: ScsiController = Text("lsi"), ScsiController::KIND;
-        /// The user of model `user`.
+        /// The user that QEMU runs as under the security model `user`.
         security_domain: String = Text(""), Token;
-        /// As whom QEMU runs. `auto` is a user id of its own, in an empty directory.
+        /// Which user QEMU runs as. `auto` gives each guest its own user ID and an empty chroot.
         security_model: SecurityModel = Text("auto"), SecurityModel::KIND;
         /// Bits per second of the serial console.
         serial_speed: u32 = Number(38_400), NumberOf(SERIAL_SPEEDS);
@@ -131,7 +131,7 @@ parameter_set! {
         soundhw: String = Text(""), Token;
         /// Where SPICE listens.
         spice_bind: String = Text(""), Listen;
-        /// Lossless compression of pictures.
+        /// SPICE's lossless image compression.
         spice_image_compression: Option<SpiceImageCompression> = Text(""),
             SpiceImageCompression::OPTIONAL;
         /// 4, 6, or 0 for any.
@@ -139,18 +139,18 @@ parameter_set! {
         /// JPEG compression on slow links.
         spice_jpeg_wan_compression: Option<SpiceWanCompression> = Text(""),
             SpiceWanCompression::OPTIONAL;
-        /// File with its password.
+        /// File with the SPICE password.
         spice_password_file: String = Text(""), Path;
-        /// Compression of sound.
+        /// SPICE's audio compression.
         spice_playback_compression: bool = Flag(true), Flag;
-        /// Detection of films.
+        /// SPICE's detection of video streams.
         spice_streaming_video: Option<SpiceStreamingVideo> = Text(""),
             SpiceStreamingVideo::OPTIONAL;
-        /// Its ciphers, as OpenSSL writes them.
+        /// SPICE's TLS ciphers, in OpenSSL's syntax.
         spice_tls_ciphers: String = Text("HIGH:-DES:-3DES:-EXPORT:-DH"), Token;
         /// SPICE over TLS, with the certificates in `spice_x509_path`.
         spice_use_tls: bool = Flag(false), Flag;
-        /// The agent in the guest.
+        /// Enables the channel for SPICE's agent in the guest.
         spice_use_vdagent: bool = Flag(true), Flag;
         /// Directory with SPICE's certificates.
         spice_x509_path: String = Text(""), Path;
@@ -159,11 +159,11 @@ parameter_set! {
             SpiceWanCompression::OPTIONAL;
         /// The guest has a TPM 2.0, which keeps its state on a disk named `tpmstate`.
         tpm: bool = Flag(false), Flag;
-        /// USB devices, with commas between them.
+        /// USB devices, separated by commas.
         usb_devices: String = Text(""), Text;
         /// The pointer: `mouse` or `tablet`.
         usb_mouse: Option<UsbMouse> = Text(""), UsbMouse::OPTIONAL;
-        /// QEMU in an empty directory.
+        /// Confines QEMU to an empty directory.
         use_chroot: bool = Flag(false), Flag;
         /// A channel for the agent in the guest, on a socket.
         use_guest_agent: bool = Flag(false), Flag;
@@ -205,13 +205,13 @@ impl KvmParams {
         self.firmware != Firmware::Bios
     }
 
-    /// Whether the guest may begin on another node before all its memory is there.
+    /// Whether a migration may resume the guest on the target before all memory is copied.
     #[must_use]
     pub fn has_post_copy(&self) -> bool {
         self.migration_caps().any(|cap| cap == POST_COPY)
     }
 
-    /// Takes post-copy out of `migration_caps`.
+    /// Removes post-copy from `migration_caps`.
     pub fn forbid_post_copy(&mut self) {
         let others: Vec<&str> = self.migration_caps().filter(|cap| *cap != POST_COPY).collect();
         self.migration_caps = others.join(":");

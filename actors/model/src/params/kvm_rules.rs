@@ -1,5 +1,7 @@
-//! Which parameters of kvm go together. Pure: asked before anything is stored, and again by the
-//! node before a guest is started, because a state can be older than a rule.
+//! Rules for combinations of kvm parameters.
+//!
+//! The master checks them before it stores anything. The node checks again before it starts a
+//! guest, because the stored state can be older than a rule.
 
 use std::net::IpAddr;
 
@@ -34,7 +36,7 @@ impl HypervisorParams for KvmParams {
     }
 }
 
-/// Most NUMA nodes of a guest. No machine that we know has more; QEMU takes 128.
+/// Maximum number of NUMA nodes of a guest. No known machine has more; QEMU accepts 128.
 const NUMA_NODES_MAX: usize = 32;
 
 impl KvmParams {
@@ -182,7 +184,7 @@ impl KvmParams {
         let n_cpus: u64 = given.iter().map(|(_, number)| u64::from(*number)).product();
         // The topology includes the CPUs that can be added.
         let vcpus = u64::from(vcpus.max(self.max_vcpus));
-        // QEMU chooses what is not given, so that the product is right.
+        // QEMU chooses the unspecified values so that the product is right.
         let fits = if given.len() < 3 { vcpus.is_multiple_of(n_cpus) } else { vcpus == n_cpus };
         let Some((name, number)) = given.first().filter(|_| !fits) else { return Ok(()) };
         let with: Vec<String> =

@@ -1,8 +1,7 @@
 //! Parameter sets: hypervisor and backend parameters with cluster defaults and overrides.
 //!
-//! Each set is one table: type, default, what is accepted. Deliberately absent:
-//! what a parameter does (hypervisors know), and how it is
-//! typed (commands know).
+//! Each set is a table with the type, default and valid values of each parameter. The hypervisors
+//! implement the parameters, and the commands parse their options.
 
 mod backend;
 mod choices;

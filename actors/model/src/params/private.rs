@@ -1,17 +1,17 @@
-//! Parameters of an OS that nobody is shown (rows P14, X74, Q13).
+//! Private OS parameters, whose values are never displayed.
 //!
-//! They are kept with the instance, for the scripts of its OS. The master encrypts their values
-//! before they reach the log, and decrypts them for each call of a node. Views show [`REDACTED`].
-//! [`SecretParams`](super::SecretParams) differ in that they end with their job.
+//! They are stored with the instance and passed to its OS scripts. The master encrypts the values
+//! before they reach the Raft log, and decrypts them for each node call. Views show [`REDACTED`].
+//! Unlike these, [`SecretParams`](super::SecretParams) are erased when their job ends.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// What stands for a value that nobody is shown.
+/// The placeholder that is shown instead of a hidden value.
 pub const REDACTED: &str = "<redacted>";
 
-/// Parameters by name.
+/// Private OS parameters by name. `Debug` prints only the names.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
@@ -22,9 +22,9 @@ pub struct PrivateParams(BTreeMap<String, PrivateValue>);
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged, expecting = "the value of a hidden parameter must be a string")]
 pub enum PrivateValue {
-    /// On its way to the master, or to a node.
+    /// Plaintext, in transit to the master or to a node.
     Plain(String),
-    /// In the log.
+    /// Encrypted, as stored in the Raft log.
     Sealed {
         /// The nonce and the ciphertext, in Base64.
         sealed: String,
@@ -45,42 +45,41 @@ impl PrivateParams {
         self.0.is_empty()
     }
 
-    /// Their names, sorted.
+    /// The parameter names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// Whether there is one of this name.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// The value of one; `None` if it is missing or sealed.
+    /// The plaintext of a parameter; `None` if it is missing or sealed.
     #[must_use]
     pub fn reveal(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.plain()
     }
 
-    /// The values, to seal or to open them.
+    /// Mutable access to the values, for sealing and unsealing.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut PrivateValue> {
         self.0.values_mut()
     }
 
-    /// Whether a value is sealed.
+    /// Whether any value is sealed.
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.0.values().any(|value| value.plain().is_none())
     }
 
-    /// Only those whose names are wanted.
+    /// Keeps only the parameters whose names satisfy `is_wanted`.
     #[must_use]
     pub fn filter(mut self, is_wanted: impl Fn(&str) -> bool) -> Self {
         self.0.retain(|name, _| is_wanted(name));
         self
     }
 
-    /// These with others in addition, or in place of those of the same name.
+    /// Returns a copy with `others` merged in. On equal names, `others` wins.
     #[must_use]
     pub fn with(&self, others: &Self) -> Self {
         let mut all = self.0.clone();
@@ -88,26 +87,26 @@ impl PrivateParams {
         Self(all)
     }
 
-    /// Only those with these names.
+    /// Keeps only the named parameters.
     #[must_use]
     pub fn only(self, names: &[&str]) -> Self {
         self.filter(|name| names.contains(&name))
     }
 
-    /// These without the ones that have this value.
+    /// Removes the parameters whose plaintext equals `value`.
     #[must_use]
     pub fn without_value(mut self, value: &str) -> Self {
         self.0.retain(|_, own| own.plain() != Some(value));
         self
     }
 
-    /// Their names without the values.
+    /// Returns a copy in which every value is [`REDACTED`].
     #[must_use]
     pub fn redacted(&self) -> Self {
         self.names().map(|name| (name.to_owned(), REDACTED.to_owned())).collect()
     }
 
-    /// Whether a value was taken out, so that these are not the parameters.
+    /// Whether any value is [`REDACTED`], so that the parameters cannot be used.
     #[must_use]
     pub fn is_redacted(&self) -> bool {
         self.0.values().any(|value| value.plain() == Some(REDACTED))

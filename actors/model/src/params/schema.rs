@@ -1,4 +1,4 @@
-//! Schemas of parameter sets, for the test that locks the stored formats.
+//! JSON schemas of parameter sets, for the test that locks the stored formats.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use serde_json::{Map, json};
 use super::set::{Overrides, ParamSpec, ParameterSet};
 use super::value::ParamRef;
 
-/// An object in which every parameter may be missing.
+/// The schema of a parameter set: an object whose properties are all optional.
 pub(super) fn of<P: ParameterSet>() -> Schema {
     let property = |spec: &ParamSpec| {
         let of_type = match spec.default {
@@ -22,7 +22,7 @@ pub(super) fn of<P: ParameterSet>() -> Schema {
     json_schema!({ "type": "object", "properties": properties })
 }
 
-/// Overrides are encoded like the set that they are for.
+/// Overrides have the same schema as their parameter set.
 impl<P: ParameterSet + JsonSchema> JsonSchema for Overrides<P> {
     fn schema_name() -> Cow<'static, str> {
         P::schema_name()

@@ -1,27 +1,27 @@
-//! Parameters of an OS that are nowhere kept (rows P14, X74, Q13).
+//! Secret OS parameters, which are stored only until their job ends.
 //!
-//! Whoever submits a job gives them as they are. Before the job is written down the leader seals
-//! them under the cluster key and puts them among the secrets of the log; the opcode has their
-//! names, and under which name they are sealed. When the job ends they are erased. Deliberately
-//! absent: sealing and opening, which only who has the cluster key can do.
+//! The client submits them as plaintext. Before the leader records the job, it seals them with the
+//! cluster key and stores them as a secret in the Raft log. The opcode keeps only the parameter
+//! names and the name of that secret, which is erased when the job ends. Sealing and unsealing need
+//! the cluster key, so they are not implemented here.
 
 use serde::{Deserialize, Serialize};
 
 use super::PrivateParams;
 use crate::names::SecretName;
 
-/// Parameters of one opcode.
+/// The secret parameters of one opcode.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SecretParams {
-    /// As they are given: on the way to the leader and nowhere else.
+    /// Plaintext, as submitted. It exists only in transit and is never stored.
     Given(PrivateParams),
-    /// In the log.
+    /// Encrypted, as stored in the Raft log.
     Sealed {
-        /// Among the secrets of the cluster, until the job ends: a [`PrivateParams`] as msgpack.
+        /// The cluster secret that holds the [`PrivateParams`], as msgpack, until the job ends.
         secret: SecretName,
-        /// Their names, without the values.
+        /// The parameter names, with redacted values.
         names: PrivateParams,
     },
 }
@@ -33,14 +33,14 @@ impl Default for SecretParams {
 }
 
 impl SecretParams {
-    /// Their names, sorted.
+    /// The parameter names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         match self {
             Self::Given(params) | Self::Sealed { names: params, .. } => params.names(),
         }
     }
 
-    /// Their names without the values.
+    /// The parameters with redacted values.
     #[must_use]
     pub fn redacted(&self) -> PrivateParams {
         match self {
@@ -48,7 +48,7 @@ impl SecretParams {
         }
     }
 
-    /// The value of one; `None` while they are sealed.
+    /// The plaintext of a parameter; `None` if it is missing or sealed.
     #[must_use]
     pub fn reveal(&self, name: &str) -> Option<&str> {
         match self {
@@ -57,7 +57,7 @@ impl SecretParams {
         }
     }
 
-    /// Where they are sealed.
+    /// The name of the secret that holds the values, once they are sealed.
     #[must_use]
     pub fn secret(&self) -> Option<&SecretName> {
         match self {
@@ -66,7 +66,8 @@ impl SecretParams {
         }
     }
 
-    /// Takes the values out, to be sealed under that name. `None` if there is nothing to seal.
+    /// Takes the plaintext out, so that the caller can seal it as `secret`. Returns `None` if there
+    /// is nothing to seal.
     pub fn take(&mut self, secret: SecretName) -> Option<PrivateParams> {
         let Self::Given(params) = self else { return None };
         if params.is_empty() {

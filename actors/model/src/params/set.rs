@@ -1,8 +1,9 @@
-//! What all parameter sets share: the filled set, and the few values in which one differs.
+//! Parameter sets and overrides, and their encoding.
 //!
-//! A set is declared once, by [`parameter_set!`]. There are many parameters and few are set, so a
-//! set is encoded as an object of those that differ from their defaults, and overrides as an object
-//! of those that are given. What is not there has its default, which therefore never changes.
+//! [`parameter_set!`] declares a set. Sets have many parameters but few are changed, so the
+//! encoding of a set contains only the values that differ from the defaults, and the encoding of
+//! overrides only the overridden values. A missing parameter decodes to its default, so defaults
+//! must never change.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,26 +16,24 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::value::{ParamError, ParamKind, ParamRef, ParamValue};
 
-/// One parameter.
+/// The declaration of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParamSpec {
-    /// Its name.
     pub name: &'static str,
-    /// Its value where nobody has set one.
     pub default: ParamRef<'static>,
-    /// What it accepts.
+    /// The values that the parameter accepts.
     pub kind: ParamKind,
 }
 
-/// A set of parameters, filled.
+/// A parameter set in which every parameter has a value.
 pub trait ParameterSet: Default + 'static {
-    /// Its parameters; overrides are kept in their order.
+    /// The declarations of the parameters. Overrides are stored in this order.
     const SPECS: &'static [ParamSpec];
 
     /// All values, in the order of [`ParameterSet::SPECS`].
     fn values(&self) -> Vec<ParamRef<'_>>;
 
-    /// Sets one; `false` if there is none of this name, or of this type.
+    /// Sets a parameter. Returns `false` if the name is unknown or the value has the wrong type.
     fn put(&mut self, name: &str, value: ParamRef<'_>) -> bool;
 
     /// Names and values, in order of declaration.
@@ -43,10 +42,10 @@ pub trait ParameterSet: Default + 'static {
         Self::SPECS.iter().zip(self.values()).map(|(s, value)| (s.name, value.to_text())).collect()
     }
 
-    /// Whether each value is one that its parameter accepts.
+    /// Checks that every parameter accepts its value.
     ///
     /// # Errors
-    /// Names the first that is not.
+    /// [`ParamError::BadValue`] for the first invalid value.
     fn check_values(&self) -> Result<(), ParamError> {
         let mut all = Self::SPECS.iter().zip(self.values());
         all.try_for_each(|(spec, value)| spec.check(value))
@@ -70,19 +69,19 @@ fn spec_of<P: ParameterSet>(name: &str) -> Option<(u8, &'static ParamSpec)> {
     (0..).zip(P::SPECS).find(|(_, spec)| spec.name == name)
 }
 
-/// The values in which an object differs from a set's defaults; sparse, because most objects differ
-/// in few.
+/// The values that one object overrides in the parameter set `P`. The representation is sparse
+/// because most objects override few values.
 pub struct Overrides<P> {
-    /// By place in the table, rising.
+    /// Sorted by the index into [`ParameterSet::SPECS`].
     set: Vec<(u8, ParamValue)>,
     of: PhantomData<fn() -> P>,
 }
 
 impl<P: ParameterSet> Overrides<P> {
-    /// Sets one parameter from text.
+    /// Parses `text` and overrides the parameter with it.
     ///
     /// # Errors
-    /// When there is no such parameter, or it does not accept the text.
+    /// [`ParamError::Unknown`] or [`ParamError::BadValue`].
     pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
         let (idx, spec) = known::<P>(name)?;
         let value = spec.kind.read(text).ok_or_else(|| spec.refused(text.to_owned()))?;
@@ -90,10 +89,10 @@ impl<P: ParameterSet> Overrides<P> {
         Ok(())
     }
 
-    /// Lets one parameter have its default again.
+    /// Removes an override, so that the parameter has its default again.
     ///
     /// # Errors
-    /// When there is no such parameter.
+    /// [`ParamError::Unknown`] if there is no such parameter.
     pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
         let (idx, _) = known::<P>(name)?;
         self.set.retain(|(at, _)| *at != idx);
@@ -107,7 +106,7 @@ impl<P: ParameterSet> Overrides<P> {
         }
     }
 
-    /// One value, if it is set.
+    /// The value of a parameter, if it is overridden.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<ParamRef<'_>> {
         let (idx, _) = spec_of::<P>(name)?;
@@ -115,12 +114,12 @@ impl<P: ParameterSet> Overrides<P> {
         Some(self.set[at].1.as_ref())
     }
 
-    /// Those that are set.
+    /// The overridden parameters, in order of declaration.
     pub fn iter(&self) -> impl Iterator<Item = (&'static ParamSpec, ParamRef<'_>)> {
         self.set.iter().map(|(idx, value)| (&P::SPECS[usize::from(*idx)], value.as_ref()))
     }
 
-    /// The defaults with these overrides.
+    /// Returns `defaults` with these overrides applied.
     #[must_use]
     pub fn over(&self, defaults: &P) -> P
     where
@@ -134,25 +133,26 @@ impl<P: ParameterSet> Overrides<P> {
         filled
     }
 
-    /// Names and values that are set.
+    /// The names and values of the overridden parameters, as text.
     #[must_use]
     pub fn rows(&self) -> BTreeMap<&'static str, String> {
         self.iter().map(|(spec, value)| (spec.name, value.to_text())).collect()
     }
 
-    /// Whether each value is one that its parameter accepts: what was not typed but sent.
+    /// Checks that every parameter accepts its value. Decoded overrides need this check; overrides
+    /// that were parsed from text have already passed it.
     ///
     /// # Errors
-    /// Names the first that is not.
+    /// [`ParamError::BadValue`] for the first invalid value.
     pub fn check_values(&self) -> Result<(), ParamError> {
         self.iter().try_for_each(|(spec, value)| spec.check(value))
     }
 }
 
-/// A parameter by name.
+/// Looks up a parameter's index and declaration by name.
 ///
 /// # Errors
-/// When there is none; names all there are.
+/// [`ParamError::Unknown`], which lists the valid names.
 pub(super) fn known<P: ParameterSet>(name: &str) -> Result<(u8, &'static ParamSpec), ParamError> {
     spec_of::<P>(name).ok_or_else(|| {
         let known: Vec<&str> = P::SPECS.iter().map(|spec| spec.name).collect();
@@ -221,7 +221,7 @@ impl<'de, P: ParameterSet> Deserialize<'de> for Overrides<P> {
     }
 }
 
-/// Decodes a filled set: what is not there has its default.
+/// Decodes a filled set. Missing parameters get their defaults.
 pub(super) fn deserialize_filled<'de, P: ParameterSet, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<P, D::Error> {
@@ -234,7 +234,8 @@ pub(super) fn deserialize_filled<'de, P: ParameterSet, D: Deserializer<'de>>(
     Ok(filled)
 }
 
-/// Reads an object of parameters; passes over those of a later program.
+/// Passes each parameter of a map to a callback. Skips unknown names, which come from newer
+/// versions of Gantry.
 struct Object<P, F> {
     set: F,
     of: PhantomData<P>,
@@ -266,7 +267,7 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, 
                 }
             };
             if let Some(value) = value {
-                // An enum cannot hold a wrong word until the other values are checked.
+                // Check words right away, because an enum field cannot hold an invalid one.
                 if let ParamKind::Word(_) = spec.kind {
                     spec.check(value.as_ref()).map_err(A::Error::custom)?;
                 }

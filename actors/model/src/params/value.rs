@@ -1,4 +1,4 @@
-//! Values of parameters: their types, which ones are accepted, why one is not.
+//! Parameter values and their validation.
 
 use std::net::IpAddr;
 
@@ -6,11 +6,11 @@ use serde::{Serialize, Serializer};
 
 use super::cpu_mask::CpuMask;
 
-/// Longest text of a parameter. Kernel command lines end at 2,048 bytes; lower would refuse such,
-/// higher lets one parameter fill the log.
+/// Maximum length of a text value. It must fit a kernel command line, which has up to 2,048 bytes.
+/// A higher limit would let one parameter bloat the Raft log.
 pub const PARAM_TEXT_BYTES_MAX: usize = 4_096;
 
-/// Longest name of a network interface, which may stand for its address (netdevice(7)).
+/// Maximum length of an interface name (netdevice(7)), which users may give instead of an address.
 const INTERFACE_BYTES_MAX: usize = 15;
 
 /// Why a parameter cannot be set.
@@ -19,29 +19,24 @@ pub enum ParamError {
     /// No such parameter.
     #[error("Unknown parameter '{name}'; known parameters: {known}")]
     Unknown {
-        /// What was given.
         name: String,
-        /// All that exist.
+        /// The valid names, separated by commas.
         known: String,
     },
-    /// Not a value of its type.
+    /// The parameter does not accept the value.
     #[error("'{name}' (value {value}) is not {expected}")]
     BadValue {
-        /// The parameter.
         name: &'static str,
-        /// What was given.
         value: String,
-        /// What is accepted.
+        /// A description of the accepted values.
         expected: String,
     },
-    /// Does not go together with another one.
+    /// The value conflicts with another parameter.
     #[error("parameter {name}: {value:?} {conflict}")]
     Conflict {
-        /// The parameter.
         name: &'static str,
-        /// Its value.
         value: String,
-        /// With what it does not go together, and what would.
+        /// A description of the conflict and of how to resolve it.
         conflict: String,
     },
 }
@@ -49,35 +44,35 @@ pub enum ParamError {
 /// Which values a parameter accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParamKind {
-    /// On or off.
+    /// A boolean.
     Flag,
-    /// A whole number between these, both included.
+    /// An integer in this inclusive range.
     Number(u32, u32),
     /// One of these numbers.
     NumberOf(&'static [u32]),
-    /// One of these words; an empty one is nothing.
+    /// One of these words. If the list contains an empty word, the parameter is optional.
     Word(&'static [&'static str]),
     /// Text without control characters.
     Text,
-    /// A value of one of QEMU's options: no blanks.
+    /// Text without whitespace, such as the value of a QEMU option.
     Token,
-    /// An absolute path, or nothing.
+    /// An absolute path, or empty.
     Path,
     /// An absolute path.
     PathNeeded,
-    /// An absolute path, a URL that QEMU reads from, or nothing.
+    /// An absolute path, a URL that QEMU can read, or empty.
     PathOrUrl,
-    /// Where to listen: an address, an interface, a directory for a socket, or nothing.
+    /// Where to listen: an address, an interface, a directory for a socket, or empty.
     Listen,
-    /// Processors of the node for each virtual one.
+    /// The host CPUs that each virtual CPU may run on.
     CpuMask,
 }
 
-/// Any whole number.
+/// Any `u32`.
 pub(super) const ANY_NUMBER: ParamKind = ParamKind::Number(0, u32::MAX);
 
 impl ParamKind {
-    /// What is accepted, for people.
+    /// Describes the accepted values, for error messages.
     #[must_use]
     pub fn expected(self) -> String {
         match self {
@@ -111,7 +106,7 @@ impl ParamKind {
         }
     }
 
-    /// Whether a text is accepted by a parameter of this kind that holds text.
+    /// Whether this kind accepts `text`. Boolean and numeric kinds never do.
     fn takes_text(self, text: &str) -> bool {
         if text.len() > PARAM_TEXT_BYTES_MAX || text.chars().any(char::is_control) {
             return false;
@@ -141,7 +136,7 @@ impl ParamKind {
         }
     }
 
-    /// Reads a value as it is typed.
+    /// Parses a value from user input; `None` if this kind does not accept it.
     #[must_use]
     pub fn read(self, text: &str) -> Option<ParamValue> {
         let value = match self {
@@ -157,14 +152,14 @@ impl ParamKind {
     }
 }
 
-/// Whether a path is absolute and has nothing in it that could lead elsewhere.
+/// Whether a path is absolute and normalized: it has no empty, `.` or `..` components.
 #[must_use]
 pub fn is_plain_path(text: &str) -> bool {
     let mut names = text.split('/');
     text.len() > 1 && names.next() == Some("") && names.all(|name| !matches!(name, "" | "." | ".."))
 }
 
-/// Whether a text is a URL that QEMU can read an image from.
+/// Whether `text` is a URL that QEMU can read an image from.
 #[must_use]
 pub fn is_url(text: &str) -> bool {
     ["http://", "https://", "ftp://"]
@@ -173,7 +168,7 @@ pub fn is_url(text: &str) -> bool {
         .any(|rest| !rest.is_empty() && !rest.contains(char::is_whitespace))
 }
 
-/// Whether a text can be the name of a network interface of a node.
+/// Whether `text` is a valid name for a network interface of a node.
 #[must_use]
 pub fn is_interface(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
@@ -187,19 +182,15 @@ fn is_listen(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok() || is_plain_path(text) || is_interface(text)
 }
 
-/// A value, owned.
+/// An owned parameter value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ParamValue {
-    /// Of a flag.
     Flag(bool),
-    /// Of a number.
     Number(u32),
-    /// Of anything else.
     Text(Box<str>),
 }
 
 impl ParamValue {
-    /// The same, borrowed.
     #[must_use]
     pub fn as_ref(&self) -> ParamRef<'_> {
         match self {
@@ -210,19 +201,16 @@ impl ParamValue {
     }
 }
 
-/// A value, borrowed. Encoded as the bare value.
+/// A borrowed parameter value. It is encoded as the bare value, without a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParamRef<'a> {
-    /// Of a flag.
     Flag(bool),
-    /// Of a number.
     Number(u32),
-    /// Of anything else.
     Text(&'a str),
 }
 
 impl ParamRef<'_> {
-    /// As `info` prints it.
+    /// Formats the value as `info` commands print it.
     #[must_use]
     pub fn to_text(self) -> String {
         match self {
@@ -233,7 +221,6 @@ impl ParamRef<'_> {
         }
     }
 
-    /// The same, owned.
     #[must_use]
     pub fn to_value(self) -> ParamValue {
         match self {
@@ -256,9 +243,9 @@ impl Serialize for ParamRef<'_> {
 
 /// A type that a field of a parameter set can have.
 pub trait ParamType: Sized {
-    /// Its value.
+    /// Borrows the field as a parameter value.
     fn as_param(&self) -> ParamRef<'_>;
-    /// From a value, if that is of this type.
+    /// Converts a parameter value; `None` if it does not fit this type.
     fn from_param(value: ParamRef<'_>) -> Option<Self>;
 }
 

@@ -1,4 +1,4 @@
-//! Parameters of xen-pvm (H66–H82) and xen-hvm (H83–H106). See `docs/xen.md`.
+//! Parameters of the xen-pvm and xen-hvm hypervisors. See `docs/xen.md`.
 
 use std::net::Ipv4Addr;
 
@@ -17,25 +17,25 @@ use crate::params::{
 parameter_set! {
     /// Parameters of Xen guests without emulated hardware.
     XenPvmParams {
-        /// How the names of disks begin.
+        /// The prefix of disk device names in the guest.
         blockdev_prefix: BlockdevPrefix = Text("sd"), BlockdevPrefix::KIND;
         /// Arguments of the boot loader.
         bootloader_args: String = Text(""), Text;
-        /// A program on the node that takes the kernel from the guest's disk, such as pygrub.
+        /// A program on the node that loads the kernel from the guest's disk, such as pygrub.
         bootloader_path: String = Text(""), Path;
-        /// Most CPU time, in percent of one processor; 0 is no limit.
+        /// CPU time limit in percent of one CPU; 0 means no limit.
         cpu_cap: u32 = Number(0), Number(0, 65_535);
-        /// Processors of the node that the virtual ones run on.
+        /// The host CPUs that the virtual CPUs run on.
         cpu_mask: String = Text("all"), ParamKind::CpuMask;
-        /// Xen's pool of processors; empty is the default one.
+        /// The Xen CPU pool; empty means the default pool.
         cpu_pool: String = Text(""), Token;
         /// Share of CPU time when guests compete for it.
         cpu_weight: u32 = Number(256), Number(1, 65_535);
-        /// Changes of the processor's features, such as `host,avx=0`.
+        /// Overrides of CPU features, such as `host,avx=0`.
         cpuid: String = Text(""), Token;
-        /// `pvh` uses the processor's virtualization and needs Linux 4.11 or later.
+        /// `pvh` uses hardware virtualization and needs Linux 4.11 or later.
         guest_type: XenGuestType = Text("pv"), XenGuestType::KIND;
-        /// Initial RAM disk beside `kernel_path`.
+        /// The initial RAM disk for `kernel_path`.
         initrd_path: String = Text(""), Path;
         /// Command line of the kernel.
         kernel_args: String = Text("ro"), Text;
@@ -45,7 +45,7 @@ parameter_set! {
         migration_mode: MigrationMode = Text("live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
-        /// PCI devices of the node for the guest, separated by semicolons.
+        /// PCI devices to pass through to the guest, separated by semicolons.
         pci_pass: String = Text(""), Token;
         /// Whether a guest that reboots starts again.
         reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
@@ -57,7 +57,7 @@ parameter_set! {
         tsc_mode: TscMode = Text("default"), TscMode::KIND;
         /// Boots through `bootloader_path` instead of `kernel_path`.
         use_bootloader: bool = Flag(false), Flag;
-        /// Xen's hotplug script for interfaces; without one Gantry connects them.
+        /// Xen's hotplug script for NICs. If it is empty, Gantry connects them itself.
         vif_script: String = Text(""), Path;
     }
 }
@@ -67,37 +67,37 @@ parameter_set! {
     XenHvmParams {
         /// The guest sees ACPI.
         acpi: bool = Flag(true), Flag;
-        /// How the names of disks begin.
+        /// The prefix of disk device names in the guest.
         blockdev_prefix: BlockdevPrefix = Text("hd"), BlockdevPrefix::KIND;
         /// Letters for floppy (`a`), disk (`c`), CD (`d`) and network (`n`).
         boot_order: String = Text("cd"), Token;
         /// Image in the CD drive.
         cdrom_image_path: String = Text(""), Path;
-        /// Most CPU time, in percent of one processor; 0 is no limit.
+        /// CPU time limit in percent of one CPU; 0 means no limit.
         cpu_cap: u32 = Number(0), Number(0, 65_535);
-        /// Processors of the node that the virtual ones run on.
+        /// The host CPUs that the virtual CPUs run on.
         cpu_mask: String = Text("all"), ParamKind::CpuMask;
-        /// Xen's pool of processors; empty is the default one.
+        /// The Xen CPU pool; empty means the default pool.
         cpu_pool: String = Text(""), Token;
         /// Share of CPU time when guests compete for it.
         cpu_weight: u32 = Number(256), Number(1, 65_535);
-        /// Changes of the processor's features, such as `host,avx=0`.
+        /// Overrides of CPU features, such as `host,avx=0`.
         cpuid: String = Text(""), Token;
-        /// The QEMU that emulates the devices; empty is Xen's own.
+        /// The QEMU binary that emulates the devices; empty means Xen's own.
         device_model: String = Text(""), Path;
         /// `ioemu` keeps the guest from switching to Xen's drivers.
         disk_type: XenDiskType = Text("paravirtual"), XenDiskType::KIND;
-        /// The firmware loader; empty is Xen's own hvmloader.
+        /// The firmware loader; empty means Xen's hvmloader.
         kernel_path: String = Text(""), Path;
         /// Whether a guest keeps running while it migrates.
         migration_mode: MigrationMode = Text("non-live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
-        /// The emulated network card; `paravirtual` is none.
+        /// The emulated network card; `paravirtual` means none.
         nic_type: XenNicType = Text("rtl8139"), XenNicType::KIND;
         /// The guest sees the Physical Address Extension.
         pae: bool = Flag(true), Flag;
-        /// PCI devices of the node for the guest, separated by semicolons.
+        /// PCI devices to pass through to the guest, separated by semicolons.
         pci_pass: String = Text(""), Token;
         /// Whether a guest that reboots starts again.
         reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
@@ -107,7 +107,7 @@ parameter_set! {
         tsc_mode: TscMode = Text("default"), TscMode::KIND;
         /// The guest's clock has local time instead of UTC.
         use_localtime: bool = Flag(false), Flag;
-        /// Xen's hotplug script for interfaces; without one Gantry connects them.
+        /// Xen's hotplug script for NICs. If it is empty, Gantry connects them itself.
         vif_script: String = Text(""), Path;
         /// `vif` omits the emulated network card.
         vif_type: VifType = Text("ioemu"), VifType::KIND;
@@ -167,7 +167,7 @@ impl HypervisorParams for XenHvmParams {
 }
 
 impl XenHvmParams {
-    /// Whether each interface also appears as an emulated card.
+    /// Whether each NIC also appears as an emulated card.
     #[must_use]
     pub fn emulates_nics(&self) -> bool {
         self.nic_type != XenNicType::Paravirtual && self.vif_type == VifType::Ioemu
@@ -192,7 +192,7 @@ fn check_cpus(mask: &str, cap: u32, cpuid: &str, vcpus: Option<u32>) -> Result<(
     }
 }
 
-/// Only the address is checked; Xen knows the options behind it.
+/// Checks only the PCI addresses. Xen checks the options that follow them.
 fn check_pci(devices: &str) -> Result<(), ParamError> {
     let is_device = |device: &&str| {
         let address = device.split([',', '@']).next().unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Which rows of a table are wanted (rows C211, C212).
+//! Query filters, which select the rows of a table.
 //!
-//! A filter is a tree; its serialised form is Ganeti's, nested lists that begin with an operator:
-//! `["&", ["==", "pnode", "node1"], ["!", ["?", "offline"]]]`. It is read with all its limits, from
-//! JSON and from our wire alike. The language that people type is the command's; what a filter
-//! means is the engine's.
+//! A filter is a tree. It is serialized as in Ganeti, as nested lists that begin with an operator:
+//! `["&", ["==", "pnode", "node1"], ["!", ["?", "offline"]]]`. Deserialization enforces all limits,
+//! for both JSON and the wire format. The CLI parses the filter language that users type, and the
+//! engine evaluates filters.
 
 #[cfg(test)]
 mod fuzz;
@@ -17,32 +17,33 @@ use serde::{Deserialize, Serialize};
 
 use super::pattern::Pattern;
 
-/// Deepest nesting. Ganeti's older reader allows 10. Lower refuses what programs build from
-/// conditions of conditions; higher takes more of the stack, and of the depth of a frame.
+/// Maximum nesting depth. Ganeti's older parser allows 10. A lower limit would reject generated
+/// filters; a higher one would use more stack and more of the nesting depth that a frame allows.
 pub const FILTER_DEPTH_MAX: usize = 32;
 
-/// Most nodes of the tree. Each is looked at for each row: lower refuses lists of many names,
-/// higher lets one question occupy the master for more than a second where there are many rows.
+/// Maximum number of tree nodes. Each is evaluated for every row. A lower limit would reject long
+/// lists of names; a higher one would let a query on a large table occupy the master for more than
+/// a second.
 pub const FILTER_NODES_MAX: usize = 512;
 
-/// Most regular expressions in one. Each has memory of its own: lower refuses lists of many globs,
-/// higher multiplies the memory that one question may take.
+/// Maximum number of regular expressions in a filter. A lower limit would reject long lists of
+/// globs; a higher one would multiply the memory that a query can use.
 pub const FILTER_PATTERNS_MAX: usize = 64;
 
-/// Longest name of a field, and longest text to compare with. The longest value that is worth
-/// comparing is a path; higher only makes frames larger.
+/// Maximum length of a field name or a text operand. The longest useful operand is a path, so a
+/// higher limit would only allow larger frames.
 pub const FILTER_TEXT_BYTES_MAX: usize = 4096;
 
-/// Which rows are wanted.
+/// A predicate on the rows of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Filter {
-    /// `["&", …]`: those that all of these want. None of them wants everything.
+    /// `["&", …]`: all operands match. An empty list matches every row.
     All(Vec<Filter>),
-    /// `["|", …]`: those that one of these wants. None of them wants nothing.
+    /// `["|", …]`: at least one operand matches. An empty list matches no row.
     Any(Vec<Filter>),
-    /// `["!", …]`: those that this does not want.
+    /// `["!", …]`: the operand does not match.
     Not(Box<Filter>),
-    /// `["?", field]`: those of which this is true.
+    /// `["?", field]`: the field is true.
     IsTrue {
         /// What is looked at.
         field: String,
@@ -70,10 +71,10 @@ pub enum Filter {
     },
 }
 
-/// How values are compared.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Comparison {
-    /// `==`; `=` is read as well.
+    /// `==`; `=` is accepted as an alias.
     Equal,
     /// `!=`
     NotEqual,
@@ -88,7 +89,6 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    /// All of them.
     pub const ALL: [Self; 6] = [
         Self::Equal,
         Self::NotEqual,
@@ -111,7 +111,7 @@ impl Comparison {
         }
     }
 
-    /// The comparison with this operator.
+    /// Parses an operator.
     #[must_use]
     pub fn of_operator(operator: &str) -> Option<Self> {
         match operator {
@@ -120,7 +120,7 @@ impl Comparison {
         }
     }
 
-    /// Whether it holds for two things that are ordered so.
+    /// Whether the comparison is true for operands with this ordering.
     #[must_use]
     pub fn holds(self, order: std::cmp::Ordering) -> bool {
         match self {
@@ -134,13 +134,11 @@ impl Comparison {
     }
 }
 
-/// What a field is compared with.
+/// The value that a field is compared with.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum FilterValue {
-    /// A whole number.
     Number(i64),
-    /// A text.
     Text(String),
 }
 
@@ -153,7 +151,7 @@ impl fmt::Display for FilterValue {
     }
 }
 
-/// Why a filter cannot be used.
+/// A limit that a filter exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterLimit {
     /// Deeper than [`FILTER_DEPTH_MAX`].
@@ -171,19 +169,20 @@ pub enum FilterLimit {
 }
 
 impl Filter {
-    /// Those of which the field is this value.
+    /// Matches the rows in which `field` equals `value`.
     #[must_use]
     pub fn equal(field: &str, value: FilterValue) -> Self {
         Self::Compare { field: field.to_owned(), comparison: Comparison::Equal, value }
     }
 
-    /// Those of which the field is one of these values.
+    /// Matches the rows in which `field` equals one of `values`.
     #[must_use]
     pub fn one_of(field: &str, values: impl IntoIterator<Item = FilterValue>) -> Self {
         Self::Any(values.into_iter().map(|value| Self::equal(field, value)).collect())
     }
 
-    /// The values of this field, if the filter asks for nothing but some of them.
+    /// The values that `field` is compared with, if the filter consists only of equality tests on
+    /// that field that are joined by `|`.
     #[must_use]
     pub fn asks_only_for(&self, field: &str) -> Option<Vec<&FilterValue>> {
         match self {
@@ -199,13 +198,13 @@ impl Filter {
         }
     }
 
-    /// Whether one of its conditions looks at this field.
+    /// Whether any condition refers to `field`.
     #[must_use]
     pub fn looks_at(&self, field: &str) -> bool {
         self.fields().contains(&field)
     }
 
-    /// The fields that it looks at.
+    /// The fields that the conditions refer to.
     #[must_use]
     pub fn fields(&self) -> Vec<&str> {
         match self {
@@ -218,7 +217,7 @@ impl Filter {
         }
     }
 
-    /// How many things it looks at for a row, at most.
+    /// The maximum number of conditions that are evaluated for one row.
     #[must_use]
     pub fn n_conditions(&self) -> usize {
         match self {
@@ -231,10 +230,10 @@ impl Filter {
         }
     }
 
-    /// Checks the limits, for filters that were not read but made.
+    /// Checks the limits of a filter that was built in code. Deserialization checks them itself.
     ///
     /// # Errors
-    /// When it is beyond one.
+    /// The first [`FilterLimit`] that is exceeded.
     pub fn check_limits(&self) -> Result<(), FilterLimit> {
         self.check(1, &mut Budget::default())
     }
@@ -262,7 +261,7 @@ impl Filter {
     }
 }
 
-/// What of the limits is used up.
+/// Counts the nodes and patterns of a filter against their limits.
 #[derive(Clone, Copy, Debug, Default)]
 struct Budget {
     n_nodes: usize,

@@ -1,4 +1,4 @@
-//! Queries: what is asked, and tables as answers (rows C206–C208, O17, O18).
+//! Queries and the tables that answer them.
 
 mod filter;
 mod pattern;
@@ -14,30 +14,24 @@ pub use pattern::{
 use serde::{Deserialize, Serialize};
 pub use words::{DiskHealth, InstanceStatus, ListedRole};
 
-/// What is listed.
+/// The kind of object that a query lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Resource {
-    /// Instances.
     Instance,
-    /// Nodes.
     Node,
     /// Node groups.
     Group,
-    /// Networks.
     Network,
     /// Job filters.
     Filter,
-    /// Jobs.
     Job,
-    /// Locks.
     Lock,
     /// The cluster itself, one row.
     Cluster,
 }
 
 impl Resource {
-    /// All of them.
     pub const ALL: [Self; 8] = [
         Self::Instance,
         Self::Node,
@@ -49,13 +43,13 @@ impl Resource {
         Self::Cluster,
     ];
 
-    /// From Ganeti's word.
+    /// Parses Ganeti's name for a resource.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|resource| resource.as_str() == word)
     }
 
-    /// Ganeti's word.
+    /// Ganeti's name for the resource.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -71,15 +65,15 @@ impl Resource {
     }
 }
 
-/// How a value is to be shown.
+/// The type of a column, which determines how its values are formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FieldKind {
-    /// As it is.
+    /// Printed verbatim.
     Text,
-    /// A whole number, to the right.
+    /// An integer, right-aligned.
     Number,
-    /// A number that may have a fraction, to the right.
+    /// A floating-point number, right-aligned.
     Float,
     /// Mebibytes, shown with a unit.
     Unit,
@@ -91,19 +85,18 @@ pub enum FieldKind {
     Other,
 }
 
-/// A column.
+/// The definition of a column.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FieldDef {
-    /// As it is asked for.
+    /// The name that queries use.
     pub name: String,
     pub title: String,
-    /// How to show it.
     pub kind: FieldKind,
     pub doc: String,
 }
 
 impl FieldDef {
-    /// What is said of a field that does not exist.
+    /// The placeholder definition for a field that does not exist.
     #[must_use]
     pub fn unknown(name: &str) -> Self {
         Self {
@@ -115,15 +108,14 @@ impl FieldDef {
     }
 }
 
-/// One value, or why there is none (C207).
+/// A value in a table, or the reason why it is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cell {
-    /// A value.
     Value(serde_json::Value),
     /// No such field, `??`.
     Unknown,
-    /// The node has not said, `?`.
+    /// The node has not reported the value, `?`.
     NoData,
     /// Does not apply, `-`.
     Unavailable,
@@ -132,7 +124,7 @@ pub enum Cell {
 }
 
 impl Cell {
-    /// Ganeti's number of it in the answers of queries (0 normal … 4 offline).
+    /// Ganeti's status code in query results, from 0 (normal) to 4 (offline).
     #[must_use]
     pub fn status_number(&self) -> u8 {
         match self {
@@ -145,36 +137,36 @@ impl Cell {
     }
 }
 
-/// Most names that may be asked for at once. Twice as many as the largest cluster has instances;
-/// higher only makes larger messages.
+/// Maximum number of names in a query: twice the number of instances in the largest cluster. A
+/// higher limit would only allow larger messages.
 pub const QUERY_NAMES_MAX: usize = 50_000;
 
-/// Most fields that may be asked for at once. Instances have some 300; lower refuses scripts that
-/// ask for all of them twice, higher makes rows that no answer can hold.
+/// Maximum number of fields in a query. Instances have about 300. A lower limit would reject
+/// scripts that request every field twice; a higher one would allow rows too large for a response.
 pub const QUERY_FIELDS_MAX: usize = 1_000;
 
-/// Where a table goes on that did not fit one answer.
+/// The start of the next page of a table that does not fit into one response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TablePlace {
-    /// With the row of this number; where rows are asked for by name, with that of this name.
+    /// Start at this row index. In a query by names, it is an index into the requested names.
     Number(u32),
-    /// With what follows the row of this name or number.
+    /// Start after the row with this name or number.
     After(String),
 }
 
-/// The answer to a query, or the first part of it.
+/// The result of a query, or one page of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
-    /// The columns that were asked for, in order.
+    /// The requested columns, in order.
     pub fields: Vec<FieldDef>,
     /// The rows, sorted by name or number.
     pub rows: Vec<Vec<Cell>>,
-    /// Columns that do not exist.
+    /// Requested columns that do not exist.
     pub unknown_fields: Vec<String>,
-    /// Why some rows may be out of date, for people.
+    /// A message that explains why some rows may be out of date.
     pub caveat: Option<String>,
-    /// Where the rest begins: to be asked for with [`QueryTable::from`]. `None` if this is all.
+    /// The start of the next page, to be passed as [`QueryTable::from`]. `None` on the last page.
     ///
     /// [`QueryTable::from`]: crate::messages::QueryTable::from
     pub rest: Option<TablePlace>,

@@ -1,9 +1,9 @@
-//! Regular expressions of filters.
+//! Regular expressions in query filters.
 //!
-//! A pattern is compiled where it is made, so that one that cannot be used never travels. The
-//! engine for them takes time linear in the text and has limits for everything else; what Ganeti's
-//! has beyond that (looking around, references back) is refused with the reason. Like
-//! Ganeti's, patterns match bytes: no limit bounds the time for compiling classes of Unicode.
+//! A pattern is compiled when it is created, so an invalid one is never sent anywhere. The regex
+//! engine runs in time linear in the text and limits all other resources. It rejects look-around
+//! and backreferences, which Ganeti supports, with an explanation. As in Ganeti, patterns match
+//! bytes; no limit would bound the time for compiling Unicode classes.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -12,42 +12,43 @@ use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Longest pattern. Lower refuses what people write to choose among many names; higher lets the
-/// syntax tree of a hostile one grow, which takes some hundred bytes for each of its own.
+/// Maximum length of a pattern. A lower limit would reject long alternations of names; a higher one
+/// would let a hostile pattern use more memory, as the syntax tree takes hundreds of bytes for each
+/// byte of the pattern.
 pub const PATTERN_BYTES_MAX: usize = 1024;
 
-/// Most memory for a compiled pattern, and again for what matching remembers. Lower refuses long
-/// repetitions; higher lets the patterns of one filter take more of the master's memory than
-/// everything else that it does.
+/// Maximum memory for a compiled pattern, and separately for its match cache. A lower limit would
+/// reject long repetitions; a higher one would let the patterns of one filter use more memory than
+/// the rest of the master.
 pub const PATTERN_MEMORY_BYTES_MAX: usize = 512 * 1024;
 
-/// Deepest nesting of groups. Lower refuses nothing that was seen; higher lets reading one recurse
-/// as deep as its length allows.
+/// Maximum nesting depth of groups. Real patterns stay far below it; without it, the parser could
+/// recurse as deep as the pattern is long.
 pub const PATTERN_DEPTH_MAX: u32 = 50;
 
-/// Why a pattern cannot be used.
+/// Why a pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// Longer than [`PATTERN_BYTES_MAX`].
     #[error("it has {0} bytes but the limit is {PATTERN_BYTES_MAX}")]
     TooLong(usize),
-    /// It would take more than [`PATTERN_MEMORY_BYTES_MAX`].
+    /// The compiled pattern would exceed [`PATTERN_MEMORY_BYTES_MAX`].
     #[error("it takes more than {PATTERN_MEMORY_BYTES_MAX} bytes of memory")]
     TooLarge,
-    /// It is no regular expression.
+    /// The syntax is invalid or unsupported.
     #[error("{0}")]
     Syntax(String),
 }
 
-/// A regular expression that can be used.
+/// A compiled regular expression that is within all limits.
 #[derive(Clone)]
 pub struct Pattern(Regex);
 
 impl Pattern {
-    /// Reads and compiles one.
+    /// Compiles a regular expression.
     ///
     /// # Errors
-    /// When it is none, or beyond a limit.
+    /// [`PatternError::Syntax`], [`PatternError::TooLong`] or [`PatternError::TooLarge`].
     pub fn new(text: &str) -> Result<Self, PatternError> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(PatternError::TooLong(text.len()));
@@ -67,11 +68,11 @@ impl Pattern {
         })
     }
 
-    /// A pattern for names in which `*` stands for any characters but dots and `?` for one such;
-    /// what it matches may go on after a dot, as names do that are given short.
+    /// Compiles a glob for names. `*` matches any characters except dots, and `?` matches one such
+    /// character. The name may continue after a dot, so that short names match qualified ones.
     ///
     /// # Errors
-    /// When it is beyond a limit.
+    /// [`PatternError::TooLong`] or [`PatternError::TooLarge`].
     pub fn of_glob(glob: &str) -> Result<Self, PatternError> {
         let mut text = String::from("^");
         for c in glob.chars() {
@@ -85,20 +86,20 @@ impl Pattern {
         Self::new(&text)
     }
 
-    /// As it was given.
+    /// The source text of the regular expression.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
-    /// Whether it is found anywhere in a text.
+    /// Whether the pattern matches anywhere in `text`.
     #[must_use]
     pub fn is_in(&self, text: &str) -> bool {
         self.0.is_match(text.as_bytes())
     }
 }
 
-/// Refuses the flag that turns Unicode on again.
+/// Rejects the flag `u`, which would turn Unicode mode back on.
 struct NoUnicode;
 
 impl ast::Visitor for NoUnicode {
@@ -122,7 +123,7 @@ impl ast::Visitor for NoUnicode {
     }
 }
 
-/// The sentence in a message that shows the pattern with marks under it.
+/// Extracts the one-line reason from a regex error, which also quotes and underlines the pattern.
 fn reason(message: &str) -> String {
     let sentence = message.lines().rev().find_map(|line| line.strip_prefix("error: "));
     sentence.unwrap_or(message).to_owned()

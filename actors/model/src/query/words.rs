@@ -1,8 +1,8 @@
-//! The columns whose value is one of a few fixed words.
+//! Enums for the columns that have a fixed set of values.
 
 use serde::{Deserialize, Serialize};
 
-/// Declares enums that are shown and encoded as these words.
+/// Declares enums whose variants are displayed and encoded as the given strings.
 macro_rules! words {
     ($(
         $(#[$doc:meta])*
@@ -15,7 +15,7 @@ macro_rules! words {
         }
 
         impl $name {
-            /// The word in lists and filters.
+            /// The value as it appears in lists and filters.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self {
@@ -33,7 +33,7 @@ macro_rules! words {
 }
 
 words! {
-    /// The column `status` of instances: what the guest does, compared with what it should do.
+    /// The column `status` of instances: the actual state compared with the desired state.
     InstanceStatus {
         /// It should run, and does.
         Running = "running",
@@ -104,7 +104,7 @@ words! {
 }
 
 impl InstanceStatus {
-    /// Whether something is wrong with the instance or its node: the words that start with `ERROR`.
+    /// Whether the status starts with `ERROR`: something is wrong with the instance or its node.
     #[must_use]
     pub fn is_error(self) -> bool {
         !matches!(self, Self::Running | Self::AdminDown | Self::AdminOffline | Self::UserDown)

@@ -1,4 +1,4 @@
-//! Facts: what a logical unit asks of nodes, under its locks, before it decides.
+//! Facts: the data that a logical unit collects from nodes, under its locks, before it plans.
 
 use std::time::Duration;
 
@@ -19,111 +19,112 @@ use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeRepor
 use crate::units::{MiB, Timestamp};
 use crate::verify::{Checkup, Examination};
 
-/// How long a program that chooses nodes may take: as in Ganeti.
+/// Timeout for an iallocator, as in Ganeti.
 pub const ALLOCATOR_TIME: Duration = Duration::from_secs(15 * 60);
 
-/// How long a look into a repository may take. A catalog reads one object for each row.
+/// Timeout for queries of a backup repository. Listing a catalog reads one object per row.
 pub const REPOSITORY_TIME: Duration = Duration::from_secs(10 * 60);
 
-/// How long a node may take for a checkup. Ceph and providers need a program for each disk.
+/// Timeout for a node's health check. Ceph and external storage run a program for each disk.
 pub const CHECKUP_TIME: Duration = Duration::from_secs(60);
 
-/// What is asked of a node.
+/// A request for a fact about a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FactQuery {
-    /// Its resources.
+    /// The node's resources.
     Node,
-    /// The id of its machine's present boot. Needs no disk.
+    /// The id of the machine's current boot. Works even if the node's disk has failed.
     BootId,
-    /// The address that a host name resolves to there.
+    /// The address that a host name resolves to on the node.
     Host {
         name: String,
-        /// Whether the answer is *no* if a machine answers at that address.
+        /// Answer [`Fact::No`] if a machine responds at that address.
         must_be_free: bool,
     },
-    /// Whether this guest runs there, asked of the hypervisor now.
+    /// The current state of a guest, fetched from the hypervisor.
     Guest { instance: InstanceUuid, hypervisor: HypervisorKind },
-    /// The same, if its hypervisor can move it while it runs, and where it can go. It cannot if it
-    /// was started as another guest than this one, which the other node would make.
+    /// Like `Guest`, but also checks that the guest can be migrated, and to which versions. It
+    /// cannot if it was started with a spec other than this one, which the target node would use.
     Movable(Box<GuestSpec>),
-    /// All its guests, asked of its hypervisors now.
+    /// The current state of all guests, fetched from the hypervisors.
     Guests,
-    /// Whether it could run this guest: program there, disks there, parameters valid.
+    /// Whether the node could run this guest: the hypervisor and the disks exist, and the
+    /// parameters are valid.
     CanRun(Box<GuestSpec>),
-    /// How the replica of a mirrored disk stands there.
+    /// The state of the node's replica of a mirrored disk.
     Mirror(Box<Volume>),
-    /// How large this disk is there, and how much it could grow.
+    /// The size of a disk, and how much it could grow.
     DiskRoom(Box<Volume>),
-    /// Whether it could hold new disks in this pool, and how much is free.
+    /// Whether the node can create disks in this pool, and how much space is free.
     StorageRoom {
-        /// How they would be stored.
         template: DiskTemplate,
-        /// A directory, a volume group.
+        /// A directory or a volume group.
         pool: String,
-        /// If the node's last measurement has found this much, it need not measure again.
+        /// If the last measurement found at least this much free space, the node may reuse it.
         enough: Option<MiB>,
     },
-    /// Whether it has all that the configuration expects of it.
+    /// Whether the node has everything that the configuration expects of it.
     Checkup(Box<Checkup>),
-    /// Its storage units of this kind.
+    /// The node's storage units of this kind.
     StorageUnits(StorageKind),
-    /// Its logical volumes, also those that are no disks of instances.
+    /// The node's logical volumes, including those that are not instance disks.
     Volumes,
-    /// Its external storage providers, also those that cannot be used.
+    /// The node's external storage providers, including unusable ones.
     Providers,
-    /// Its OS definitions, also those that cannot be used.
+    /// The node's OS definitions, including unusable ones.
     OsDefinitions,
-    /// The names of the exports that it keeps.
+    /// The names of the exports that the node stores.
     Exports,
     /// The export in this directory, if there is one.
     Export {
-        /// Absolute, or relative to its directory of exports.
+        /// Absolute, or relative to the node's export directory.
         path: String,
     },
-    /// All backups of an instance, or the latest of each.
+    /// All backups of an instance, or without `instance` the latest backup of each instance.
     Catalog { repository: Box<Repository>, instance: Option<InstanceName> },
     /// The backups that a prune would remove now.
     Victims { repository: Box<Repository>, victims: Victims },
-    /// A backup, by default the latest, as an export whose stamp is its id.
+    /// A backup, by default the latest, described as an export whose stamp is the backup's id.
     Backup { repository: Box<Repository>, instance: InstanceName, id: Option<BackupId> },
     /// An instance that another cluster offers, as an export of whole disks.
     Offered { handshake: crate::params::PrivateParams },
-    /// What the running call on this instance has said since the last such question.
+    /// The output of the running call on this instance since the previous query.
     Remarks { instance: InstanceUuid },
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
         path: String,
     },
-    /// A new authority, its key sealed. Asked of the leader, answered by the leader itself: no
-    /// other can seal.
+    /// A new certificate authority with a sealed key. The leader answers this query itself, because
+    /// no other node can seal.
     NewAuthority,
-    /// A socket at which a delay may wait. It is made for the question, and goes if no delay comes.
+    /// Creates a socket through which a delay can be interrupted. The node removes the socket if no
+    /// delay uses it.
     DelaySocket,
-    /// Which scripts of operators it has for this hook.
+    /// The node's scripts for this hook.
     Hooks {
         /// Such as `instance-start`.
         hook: String,
     },
-    /// Whether it has a program of the operator that chooses nodes.
+    /// Whether the node has this iallocator.
     HasAllocator {
-        /// Its name, in the directories of such programs.
+        /// The file name, in the iallocator search path.
         program: String,
     },
-    /// What a program of the operator answers that chooses nodes: an iallocator (X150).
+    /// Runs an iallocator and returns its output.
     Allocator {
-        /// Its name, in the directories of such programs.
+        /// The file name, in the iallocator search path.
         program: String,
-        /// Its options, as it gets them.
+        /// The command-line options.
         options: Vec<String>,
-        /// The document that it is given.
+        /// The input document.
         request: String,
     },
 }
 
 impl FactQuery {
-    /// What the node is asked to do, to follow "could not".
+    /// Describes the query for error messages, as a phrase that follows "could not".
     #[must_use]
     pub fn task(&self) -> &'static str {
         match self {
@@ -162,35 +163,33 @@ impl FactQuery {
 pub enum Fact {
     /// Resources of the node.
     Node(NodeInfo),
-    /// What the kernel calls this boot.
+    /// The kernel's id for the current boot.
     BootId(uuid::Uuid),
-    /// The first address of the name.
+    /// The first address that the name resolves to.
     Host(std::net::IpAddr),
     /// The guest, if the hypervisor has it.
     Guest(Option<GuestReport>),
-    /// The guest can move, if there is one.
+    /// The guest can be migrated; `None` if there is no guest.
     Movable(Option<Box<MovableGuest>>),
-    /// The guests, each of which could be found out.
+    /// All guests. The state of each one could be determined.
     Guests(Vec<GuestReport>),
-    /// It can; with warnings for the log.
+    /// The node can run the guest.
     CanRun {
-        /// Such as: emulated, not accelerated.
+        /// Warnings for the job's log, for example that the guest would run without acceleration.
         warnings: Vec<String>,
     },
-    /// So the replica stands.
+    /// The state of the replica.
     Mirror(MirrorState),
-    /// The disk can grow, if it exists.
+    /// The size of the disk and the free space. If the disk exists, its storage can grow it.
     DiskRoom(DiskRoom),
-    /// It can.
+    /// The node can create disks in the pool.
     StorageRoom {
-        /// Space left.
         free: MiB,
     },
-    /// The result of a checkup.
+    /// The result of a health check.
     Examination(Box<Examination>),
-    /// The units.
     StorageUnits(Vec<StorageUnit>),
-    /// The volumes, in parts.
+    /// The logical volumes, with one entry for each device that a volume is on.
     Volumes(Vec<VolumeReport>),
     /// The providers, in the order of the search path.
     Providers(Vec<ProviderReport>),
@@ -204,25 +203,25 @@ pub enum Fact {
     Catalog(Vec<BackupInfo>),
     /// The ids of backups.
     Backups(Vec<BackupId>),
-    /// The image is there.
+    /// The image exists.
     Image {
         /// Its size, rounded up.
         size: MiB,
     },
-    /// A new authority, of which nobody has heard yet: as everybody may see it, and its key.
+    /// The public record and the sealed key of a new CA, which is not yet trusted anywhere.
     NewAuthority(Box<(AuthorityRecord, SealedSecret)>),
-    /// The socket is there.
+    /// The socket was created.
     DelaySocket {
-        /// Where, absolute.
+        /// An absolute path.
         path: String,
     },
     /// Lines for the job's log.
     Remarks { lines: Vec<String>, progress: Option<crate::rpc::progress::Progress> },
-    /// These scripts are there.
+    /// The scripts that the node has for the hook.
     Hooks(HookScripts),
-    /// The program is there.
+    /// The iallocator exists.
     HasAllocator,
-    /// What the program has written, which may be anything.
+    /// The iallocator's output, which has not been validated.
     Allocator { answer: String },
     /// The node cannot, or will not; for people.
     No { reason: String },
@@ -230,7 +229,7 @@ pub enum Fact {
     Unreachable { reason: String },
 }
 
-/// A question with the type of its answer.
+/// A [`FactQuery`] whose answer has the type `T`.
 #[derive(Clone, Debug)]
 pub struct Question<T> {
     query: FactQuery,
@@ -238,13 +237,13 @@ pub struct Question<T> {
 }
 
 impl<T> Question<T> {
-    /// The question as nodes get it.
+    /// The query that is sent to nodes.
     #[must_use]
     pub fn query(&self) -> &FactQuery {
         &self.query
     }
 
-    /// What a node has answered to it; `None` if this answers another question.
+    /// Extracts the answer from `fact`; `None` if the fact is of a different kind.
     #[must_use]
     pub fn read<'a>(&self, fact: &'a Fact) -> Option<&'a T> {
         (self.read)(fact)
@@ -257,7 +256,8 @@ impl<T> From<Question<T>> for FactQuery {
     }
 }
 
-/// The table of questions: `function(parameters) -> Answer = query, answer;`.
+/// Declares typed queries. A row has the form
+/// `function(parameters) -> Answer = query, pattern => answer;`.
 macro_rules! questions {
     ($($(#[$doc:meta])* $name:ident($($field:ident: $of:ty),*) -> $answer:ty
         = $query:expr, $fact:pat => $read:expr;)*) => {
@@ -287,7 +287,7 @@ questions! {
         = FactQuery::Movable(Box::new(spec)), Fact::Movable(guest) => guest;
     /// [`FactQuery::Guests`].
     guests() -> Vec<GuestReport> = FactQuery::Guests, Fact::Guests(guests) => guests;
-    /// [`FactQuery::CanRun`]; the answer are warnings.
+    /// [`FactQuery::CanRun`]; the answer is a list of warnings.
     can_run(spec: GuestSpec) -> Vec<String>
         = FactQuery::CanRun(Box::new(spec)), Fact::CanRun { warnings } => warnings;
     /// [`FactQuery::Mirror`].
@@ -300,7 +300,8 @@ questions! {
     storage_room(template: DiskTemplate, pool: &str) -> MiB
         = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: None },
         Fact::StorageRoom { free } => free;
-    /// The same for a job that rolls back if the space has been taken since it was last measured.
+    /// [`FactQuery::StorageRoom`], which may reuse an earlier measurement of at least `size`. Use
+    /// it in jobs that roll back if the space has been taken since.
     storage_room_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
         = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: Some(size) },
         Fact::StorageRoom { free } => free;
@@ -354,84 +355,84 @@ questions! {
 /// The size of a disk on a node, and how much it could grow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DiskRoom {
-    /// Its size, rounded down; nothing if it does not exist.
+    /// The size, rounded down; `None` if the disk does not exist.
     pub size: Option<MiB>,
-    /// Whether a fraction of a MiB follows.
+    /// Whether the disk is larger than `size` by a fraction of a MiB.
     pub has_fraction: bool,
-    /// Free space.
+    /// The free space in the disk's pool.
     pub free: MiB,
-    /// Whether something on the node has it open, as far as its storage can tell.
+    /// Whether the disk is open on the node, as far as the storage backend can tell.
     pub in_use: bool,
 }
 
 impl DiskRoom {
-    /// The size that holds all of it; nothing if it does not exist.
+    /// The size, rounded up; `None` if the disk does not exist.
     #[must_use]
     pub fn rounded_up(&self) -> Option<MiB> {
         self.size.map(|size| MiB(size.0.saturating_add(self.has_fraction.into())))
     }
 }
 
-/// A guest that can move to another node while it runs.
+/// A running guest that can be migrated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MovableGuest {
     pub report: GuestReport,
-    /// The machine type that it was started with, complete with its version. The other node must
-    /// use the same one. Nothing if the hypervisor has no machine types.
+    /// The versioned machine type that the guest was started with, which the target node must use
+    /// too. `None` if the hypervisor has no machine types.
     pub machine: Option<String>,
-    /// The version of the program that runs it. The node may have a newer one by now.
+    /// The version of the hypervisor that runs the guest. A newer one may be installed by now.
     pub version: String,
-    /// Where it can go.
+    /// The hypervisor versions that the guest can migrate to.
     pub fits: FittingVersions,
-    /// Why it can only move while it is paused, if that is so.
+    /// If the guest can only migrate while it is paused: the reason.
     pub not_live: Option<String>,
-    /// Its [`GuestSpec::places`], which the other node must use too.
+    /// The guest's [`GuestSpec::places`], which the target node must use too.
     pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
     /// See [`GuestSpec::dimms`].
     pub dimms: Vec<MiB>,
-    /// See [`GuestSpec::cpu_level`]. The nodes of its group may have changed since its start.
+    /// See [`GuestSpec::cpu_level`]. The group's nodes may have changed since the guest started.
     pub cpu_level: u8,
 }
 
-/// The versions of a hypervisor that can take a running guest.
+/// The hypervisor versions that a running guest can migrate to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FittingVersions {
-    /// Only the one that runs it.
+    /// Only the version that runs the guest.
     Same,
-    /// All.
+    /// Any version.
     All,
-    /// Exactly these.
+    /// Exactly these versions.
     Among(Vec<String>),
-    /// Those whose first number is lower than this one.
+    /// All versions with a lower major version than `major`.
     Below {
-        /// The first number of the first version that cannot.
+        /// The first incompatible major version.
         major: u32,
-        /// Why it cannot, for people.
+        /// A message that explains the incompatibility.
         why: String,
     },
 }
 
-/// Everything that was asked, with the answers and the time; journalled with the plan.
+/// All facts that a logical unit has collected. They are journalled with the plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Facts {
     /// The leader's clock when the answers were complete.
     pub now: Timestamp,
-    /// Random bits from which the check may derive ids and secrets. The ids are public, so 64 bits
-    /// could be found by trying all.
+    /// Random bits from which the check may derive ids and secrets. The ids are public, so a 64-bit
+    /// seed could be recovered by brute force.
     pub seed: [u64; 2],
-    /// Questions and answers, in the order asked.
+    /// The queries and their answers, in the order in which they were sent.
     pub answers: Vec<(NodeUuid, FactQuery, Fact)>,
 }
 
 impl Facts {
-    /// What a node has answered to a question; `None` if it did not, or was not asked.
+    /// A node's answer to a query; `None` if the node was not asked, failed, or did not answer.
     #[must_use]
     pub fn answer<T>(&self, node: NodeUuid, question: &Question<T>) -> Option<&T> {
         self.get(node, question.query()).and_then(|fact| question.read(fact))
     }
 
-    /// What became of a question, if it was asked.
+    /// The fact that was recorded for a query, including failures; `None` if it was not sent.
     #[must_use]
     pub fn get(&self, node: NodeUuid, query: &FactQuery) -> Option<&Fact> {
         self.answers.iter().find(|(n, q, _)| *n == node && q == query).map(|(_, _, fact)| fact)

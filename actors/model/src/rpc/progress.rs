@@ -1,7 +1,7 @@
-//! How far a long operation has come.
+//! Progress reports of long operations.
 //!
-//! Nodes report [`Progress`] as data. The job's log has it beside the line that Ganeti prints, so
-//! that clients can draw a bar without parsing text.
+//! Nodes report [`Progress`] as structured data. The job's log stores it next to the line that
+//! Ganeti prints, so that clients can draw a progress bar without parsing text.
 
 use std::fmt;
 use std::time::Duration;

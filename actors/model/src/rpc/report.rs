@@ -1,6 +1,7 @@
-//! What nodes report of themselves and their guests; the picture on the leader is made of it.
+//! The reports that nodes send about themselves and their guests.
 //!
-//! The picture answers queries. It never decides.
+//! The leader builds the observed state from them. It uses that state to answer queries, never to
+//! make decisions.
 
 use std::collections::BTreeMap;
 
@@ -14,54 +15,53 @@ use crate::names::InstanceName;
 use crate::params::HypervisorKind;
 use crate::units::{MiB, Timestamp};
 
-/// Resources of a node, measured.
+/// The measured resources of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeInfo {
     pub memory_total: MiB,
-    /// Memory that no guest has. What a guest may use counts in full, touched or not.
+    /// Memory that is not assigned to guests. A guest's memory counts in full, even if untouched.
     pub memory_free: MiB,
-    /// Huge pages that no guest has. They are not in `memory_free`: only guests with `mem_path` can
-    /// use them.
+    /// Huge pages that are not assigned to guests. They are not part of `memory_free`, because only
+    /// guests with `mem_path` can use them.
     pub memory_huge_free: MiB,
     /// Memory used by the node itself.
     pub memory_node: MiB,
     /// Memory that each guest on the node may use.
     pub memory_guests: BTreeMap<InstanceUuid, MiB>,
-    /// Where disks can be, with the space there.
+    /// The storage pools and their capacity.
     pub pools: Vec<PoolReport>,
     /// The disks on this node that are not healthy.
     pub troubles: BTreeMap<DiskUuid, DiskTrouble>,
     pub cpus: u32,
-    /// When it was booted.
     pub booted: Timestamp,
-    /// What its kernel calls this run of the system; nil when it does not say.
+    /// The kernel's id for the current boot; nil if unknown.
     pub boot_id: Uuid,
-    /// Processor sockets; 0 when it does not say.
+    /// The number of CPU sockets; 0 if unknown.
     pub cpu_sockets: u32,
-    /// NUMA domains; 0 when it does not say.
+    /// The number of NUMA domains; 0 if unknown.
     pub numa_nodes: u32,
-    /// Versions and abilities of each hypervisor there, for people.
+    /// A human-readable description of each hypervisor's version and capabilities.
     pub hypervisors: Vec<(HypervisorKind, String)>,
-    /// Hypervisors that can move a guest to another node while it runs.
+    /// The hypervisors that support live migration.
     pub live_migration: Vec<HypervisorKind>,
 }
 
-/// The space of a pool of storage on a node.
+/// The capacity of a storage pool on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PoolReport {
     pub template: DiskTemplate,
-    /// A directory, a volume group.
+    /// A directory or a volume group.
     pub name: String,
     pub total: MiB,
-    /// What new disks can have.
+    /// The space that is available for new disks.
     pub free: MiB,
-    /// None unless it is a volume group.
+    /// Zero unless the pool is a volume group.
     pub spindles: crate::storage_units::Spindles,
 }
 
 impl NodeInfo {
-    /// The pool for disks of the cluster's default template, as in Ganeti. What all nodes share
-    /// belongs to none of them, so the next template counts then.
+    /// The pool of the cluster's default disk template, as in Ganeti. Shared storage belongs to no
+    /// single node, so templates that use it are skipped.
     #[must_use]
     pub fn disk_pool(&self, cluster: &Cluster) -> Option<&PoolReport> {
         let mut templates = cluster.enabled_disk_templates.iter();
@@ -72,24 +72,23 @@ impl NodeInfo {
     }
 }
 
-/// What a guest does.
+/// The run state of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum GuestState {
-    /// Executes.
     Running,
-    /// Exists but is stopped.
+    /// The guest exists but is not executing.
     Paused,
-    /// Was accepted for a migration, and has certainly not executed on this node.
+    /// The guest waits for an incoming migration, and has certainly not executed on this node.
     Arriving,
-    /// Stopped, because another node got its memory. It may have executed there and changed its
-    /// disks, so it continues here only if that is out of the question.
+    /// The guest is paused because another node has received its memory. It may have run there and
+    /// written to its disks, so it may resume here only if that is ruled out.
     Moved,
-    /// Stopped for good, but the guest on another node still fetches memory from it (post-copy).
-    /// That guest is lost if this one is ended.
+    /// The guest has stopped for good, but the target node still fetches memory from it
+    /// (post-copy). Killing it would lose the guest on the target node.
     Leaving,
-    /// Has ended by itself; its hypervisor still holds it or has just said so.
+    /// The guest has shut itself down. The hypervisor still has it, or has just reported that.
     Shutdown,
 }
 
@@ -105,31 +104,30 @@ impl GuestState {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct GuestReport {
     pub instance: InstanceUuid,
-    /// Its name, for guests that no configuration knows.
+    /// The instance name, for guests that are not in the configuration.
     pub name: InstanceName,
     pub hypervisor: HypervisorKind,
     pub state: GuestState,
-    /// The start that it comes from.
+    /// Identifies the start that created the guest.
     pub epoch: RunEpoch,
-    /// Memory it has now.
+    /// The guest's current memory size.
     pub memory: MiB,
     pub vcpus: u32,
     /// Process id, where there is one.
     pub pid: Option<u32>,
-    /// Such as `tcg` or `kvm`: how it is executed.
+    /// The accelerator that executes the guest, such as `tcg` or `kvm`.
     pub accelerator: String,
-    /// A reset ends it (`reboot_behavior=exit`): only a new start restarts it.
+    /// Whether a reset terminates the guest (`reboot_behavior=exit`), so that it needs a new start.
     pub ends_on_reset: bool,
 }
 
-/// A guest that is there, or may be, and of which its node cannot say how it is. It counts neither
+/// A guest that exists, or may exist, but whose state the node cannot determine. It counts neither
 /// as running nor as gone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UnreadableGuest {
     pub instance: InstanceUuid,
-    /// What would run it.
     pub hypervisor: HypervisorKind,
-    /// Why, and what to do, for people.
+    /// A message that explains the cause and the remedy.
     pub reason: String,
 }
 
@@ -137,22 +135,22 @@ pub struct UnreadableGuest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReportEvent {
-    /// Everything; replaces what was known. Sent first on each connection.
+    /// A full report, which replaces all earlier ones. It is the first event on each connection.
     Full {
         info: NodeInfo,
         guests: Vec<GuestReport>,
-        /// Those that could not be found out. A change of it is told by another full report. One
-        /// that is in `guests` too is there as it was last seen.
+        /// Guests whose state is unknown. A change to this list causes another full report. If such
+        /// a guest is also in `guests`, that entry has its last known state.
         unreadable: Vec<UnreadableGuest>,
     },
-    /// New resources.
+    /// The node's resources have changed.
     Info(NodeInfo),
     /// A guest is new or has changed.
     Guest(GuestReport),
     /// A guest is gone.
     Gone {
         instance: InstanceUuid,
-        /// The signal that ended it, if that is known.
+        /// The signal that killed the guest, if known.
         signal: Option<i32>,
     },
 }

@@ -1,9 +1,9 @@
-//! How much a node may say.
+//! Size limits for the answers and reports of nodes.
 //!
-//! What a node answers ends in the log, in the records of jobs and in the memory of the master. An
-//! honest node stays far below these limits. Of any other the rest is cut off when its answer
-//! arrives, so that no node can fill the log or make entries that the log refuses. What an answer
-//! means stays: a script that has refused has still refused.
+//! A node's answers end up in the Raft log, in job records and in the master's memory. A healthy
+//! node stays far below these limits. Larger answers are truncated on arrival, so that no node can
+//! fill the log or cause entries that the log rejects. Truncation preserves the meaning of an
+//! answer: a hook script's veto remains a veto.
 
 use crate::config::exports::CONFIG_BYTES_MAX;
 use crate::errors::{Fault, FaultDetail};
@@ -15,36 +15,37 @@ use crate::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use crate::storage_units::VolumeReport;
 use crate::verify::{DiskDefect, Examination};
 
-/// All texts of one answer. The log keeps them for weeks, and each stands there twice. Lower cuts
-/// what many failing scripts say; higher lets one node fill the log and the memory of the master.
+/// Limit for all texts of one answer together. The Raft log keeps two copies of each for weeks. A
+/// lower limit would truncate the output of many failing scripts; a higher one would let one node
+/// fill the log and the master's memory.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// One of them. The longest that is worth reading is the command line of a hypervisor with what it
-/// said when it failed.
+/// Limit for a single text. The longest useful one is a hypervisor's command line together with its
+/// error output.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// What a text costs beside its bytes, so that an answer cannot have a million empty ones.
+/// The overhead that is charged per text, so that an answer cannot have a million empty ones.
 const TEXT_COST_BYTES: usize = 32;
 
-/// A text that is kept of each guest or hypervisor, such as a version. Lower cuts the reason why a
-/// guest cannot be read, higher multiplies by the number of guests.
+/// Limit for a text that is stored per guest or hypervisor, such as a version. A lower limit would
+/// truncate the reason why a guest is unreadable; a higher one is multiplied by the guest count.
 pub(crate) const DETAIL_BYTES_MAX: usize = 2 * 1024;
 
-/// Most guests of one node. The largest test has 20,000; lower hides guests of such a node from
-/// lists, higher lets a node that invents guests take more of the master's memory.
+/// Maximum number of guests on one node. The largest test has 20,000. A lower limit would hide
+/// guests from lists; a higher one would let a node that invents guests use more master memory.
 pub const GUESTS_MAX: usize = 50_000;
 
-/// Most kinds of hypervisors that a node describes. There are two.
+/// Maximum number of hypervisors that a node reports. Gantry supports far fewer.
 const HYPERVISORS_MAX: usize = 16;
 
-/// Most pools of storage that a node describes. The most that we know of are some ten volume
-/// groups.
+/// Maximum number of storage pools that a node reports. The largest known setups have about ten
+/// volume groups.
 const POOLS_MAX: usize = 256;
 
-/// Most volumes or devices in one list: two for each of the most guests.
+/// Maximum number of volumes or devices in one list: two per guest.
 const VOLUMES_MAX: usize = 2 * GUESTS_MAX;
 
-/// Ends a text that was cut.
+/// The suffix of a truncated text.
 const CUT: &str = " [cut off]";
 
 /// Truncates a text that is longer than `bytes_max`, and marks it as truncated.
@@ -55,7 +56,7 @@ pub(crate) fn cut(text: &mut String, bytes_max: usize) {
     }
 }
 
-/// What is left of the room for the texts of one answer.
+/// The remaining byte budget for the texts of one answer.
 struct Room {
     bytes: usize,
 }
@@ -70,7 +71,8 @@ impl Room {
         self.bytes = self.bytes.saturating_sub(text.len() + TEXT_COST_BYTES);
     }
 
-    /// Keeps as many as there is room for, and the first in any case: that there is one may matter.
+    /// Keeps as many items as fit. It always keeps the first, because an empty list may mean
+    /// something else.
     fn list<T>(&mut self, list: &mut Vec<T>, shorten: impl Fn(&mut Self, &mut T)) {
         let mut n_kept = 0;
         for item in list.iter_mut() {
@@ -97,7 +99,7 @@ impl Room {
 }
 
 impl Fault {
-    /// Cut to [`ANSWER_BYTES_MAX`].
+    /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         let mut room = Room::new();
@@ -112,7 +114,8 @@ impl Fault {
 }
 
 impl CallOutcome {
-    /// Cut to [`ANSWER_BYTES_MAX`], and to as much again for an out-of-band helper.
+    /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total. The output of a program or of the
+    /// out-of-band helper has a separate budget of the same size.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         let mut room = Room::new();
@@ -156,7 +159,7 @@ fn shorten_guests(guests: &mut Vec<GuestReport>) {
     }
 }
 
-/// Descriptions come last, because nothing depends on them.
+/// Parameter descriptions are charged to the budget last, because nothing depends on them.
 fn shorten_definitions(all: &mut Vec<crate::config::os::OsDefinition>, room: &mut Room) {
     all.truncate(POOLS_MAX);
     for it in &mut *all {
@@ -190,8 +193,8 @@ impl Examination {
 }
 
 impl Fact {
-    /// Cut to [`ANSWER_BYTES_MAX`] and [`GUESTS_MAX`]. The answer of a program that chooses nodes
-    /// stays as it is: only the master runs it, and it is not kept.
+    /// Truncates texts to [`ANSWER_BYTES_MAX`] and guest lists to [`GUESTS_MAX`]. An iallocator's
+    /// output is left unchanged, because only the master runs it and the output is not stored.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         let mut room = Room::new();
@@ -234,7 +237,7 @@ impl Fact {
             }
             Self::Backups(ids) => ids.truncate(10 * crate::config::backups::CATALOG_ROWS_MAX),
             Self::Catalog(rows) => rows.truncate(crate::config::backups::CATALOG_ROWS_MAX),
-            // A part of it would describe another instance.
+            // A truncated export would describe a different instance, so reject it instead.
             Self::Export(Some(found)) => {
                 let names: usize = found.dump_bytes.keys().map(|it| it.len() + 8).sum();
                 if found.path.len() + names + found.config.to_text().len() > 2 * CONFIG_BYTES_MAX {
@@ -265,7 +268,7 @@ impl Fact {
 }
 
 impl ReportEvent {
-    /// Cut to [`GUESTS_MAX`], with short texts.
+    /// Truncates guest lists to [`GUESTS_MAX`], and long texts.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         match &mut self {
@@ -294,7 +297,8 @@ mod tests {
         gantry_wire::encode(value).expect("encodes").len()
     }
 
-    /// Of a text that was cut its end is said, and of a list that its first was cut.
+    /// Allows for the truncation markers, and for the first item of each list, which is always
+    /// kept.
     const SLACK_BYTES: usize = 4 * 1024;
 
     #[test]

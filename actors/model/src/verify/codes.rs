@@ -1,9 +1,11 @@
-//! Ganeti's error codes (rows V1 to V41). `docs/verify.md` explains each, also those that cannot
-//! occur in Gantry: scripts pass them to `--ignore-errors`.
+//! Ganeti's error codes for `gnt-cluster verify`.
+//!
+//! `docs/verify.md` explains each code. Codes that cannot occur in Gantry are included, because
+//! scripts pass them to `--ignore-errors`.
 
 use serde::{Deserialize, Serialize};
 
-/// The heading under which a code is printed, in the order of the output (row V50).
+/// The heading under which a code is printed, in the order of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     /// The configuration.
@@ -12,11 +14,11 @@ pub enum Section {
     Certificates,
     /// The nodes of a group.
     Nodes,
-    /// Its instances.
+    /// The instances of a group.
     Instances,
     /// Volumes without an owner.
     Orphans,
-    /// N+1.
+    /// N+1 redundancy.
     Redundancy,
     /// The operator's own checks.
     Hooks,
@@ -32,7 +34,7 @@ pub enum ObjectType {
 }
 
 impl ObjectType {
-    /// Ganeti's word.
+    /// Ganeti's name for the object type.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -55,7 +57,7 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// All of them.
+            /// All codes.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
             fn row(self) -> (&'static str, ObjectType, Section) {
@@ -110,25 +112,25 @@ codes! {
 }
 
 impl Code {
-    /// Ganeti's word.
+    /// Ganeti's name for the code, such as `ENODELVM`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         self.row().0
     }
 
-    /// What it is about.
+    /// The kind of object that the code is about.
     #[must_use]
     pub fn object_type(self) -> ObjectType {
         self.row().1
     }
 
-    /// Where it is printed.
+    /// The section in which the code is printed.
     #[must_use]
     pub fn section(self) -> Section {
         self.row().2
     }
 
-    /// From Ganeti's word.
+    /// Parses Ganeti's name for a code.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|code| code.as_str() == word)

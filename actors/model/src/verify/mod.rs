@@ -1,6 +1,6 @@
-//! What `gnt-cluster verify` asks nodes, what it finds, and how that is worded (rows V1 to V58).
+//! The requests, results and output format of `gnt-cluster verify`.
 //!
-//! Deliberately absent: the checks themselves, which are in the master's `lu/verify`.
+//! The checks themselves are in the logical units of that command.
 
 mod codes;
 mod wording;
@@ -20,47 +20,47 @@ use crate::names::{GroupName, NodeName};
 use crate::params::HypervisorKind;
 use crate::units::{MiB, Timestamp};
 
-/// What a node is to examine. It is complete, because a node keeps no configuration.
+/// The items that a node must check. The list is complete, because nodes store no configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Checkup {
-    /// Those that must be usable. Empty for a node that runs no guests.
+    /// The hypervisors that must be usable. Empty for a node that runs no guests.
     pub hypervisors: Vec<HypervisorKind>,
     /// The directories and the volume group for new disks.
     pub pools: Vec<(DiskTemplate, String)>,
     /// The disks that must exist.
     pub disks: Vec<Volume>,
-    /// The bridges that guests of its group use.
+    /// The bridges that the guests in the node's group use.
     pub bridges: Vec<String>,
     /// The replication address, which the machine must have.
     pub secondary_ip: Option<std::net::IpAddr>,
     /// Out-of-band programs, as absolute paths.
     pub oob_programs: Vec<String>,
-    /// Whether it needs the operator's script for the master IP.
+    /// Whether the node needs the operator's script for the master IP.
     pub master_ip_script: bool,
     /// DRBD's usermode helper, if the cluster names one.
     pub drbd_helper: Option<String>,
-    /// Whether disks have LVM's devices to themselves.
+    /// Whether each LVM physical volume is dedicated to one disk.
     pub exclusive_storage: bool,
-    /// Nodes that it must be able to connect to, each with its `host:port`.
+    /// The nodes that this node must be able to connect to, each with its `host:port`.
     pub neighbors: Vec<(NodeUuid, String)>,
 }
 
-/// What a node has found in a [`Checkup`].
+/// The result of a [`Checkup`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Examination {
     /// `None` without a usable shared directory.
     pub lock_test: Option<LockTest>,
-    /// The node's clock at the end.
+    /// The node's clock at the end of the check.
     pub time: Timestamp,
     /// The version of Gantry.
     pub version: String,
     /// The version of DRBD's module, if that is loaded.
     pub drbd_version: Option<String>,
-    /// When the first of its certificates expires.
+    /// The earliest expiry time of the node's certificates.
     pub certificate_expiry: Option<Timestamp>,
     /// What is wrong with the node.
     pub problems: Vec<Problem>,
-    /// The disks that differ from the checkup.
+    /// The disks that are not as the request expects.
     pub disks: Vec<(DiskUuid, DiskDefect)>,
     /// Logical volumes of the cluster's volume group that belong to none of the disks, as
     /// `group/name`.
@@ -69,9 +69,9 @@ pub struct Examination {
     pub unknown_replicas: Vec<DiskUuid>,
     /// With exclusive storage, the sizes of the smallest and the largest device.
     pub device_sizes: Option<(MiB, MiB)>,
-    /// Its OS definitions, in the order of the search path.
+    /// The node's OS definitions, in the order of the search path.
     pub definitions: Vec<OsDefinition>,
-    /// The neighbors that it could not connect to.
+    /// The neighbors that the node could not connect to.
     pub unreached: Vec<NodeUuid>,
 }
 
@@ -79,34 +79,35 @@ pub struct Examination {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskDefect {
-    /// It does not exist, or a part of it does not.
+    /// The disk, or a part of it, does not exist.
     Missing,
-    /// It has this size. Storage rounds up, so a larger one is no fault.
+    /// The disk has this size instead. Storage rounds up, so a larger size is not an error.
     Size(MiB),
-    /// Its storage does not tell, for this reason.
+    /// The storage backend could not inspect the disk, for this reason.
     Unknown(String),
 }
 
-/// Something that is wrong.
+/// An error or a warning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Problem {
     pub code: Code,
     /// False for a warning, which does not change the exit code.
     pub is_error: bool,
-    /// What is wrong. It has no figures that change by themselves: they would make it a new one.
+    /// The description. It must not contain numbers that fluctuate, because a changed text counts
+    /// as a new problem.
     pub text: String,
-    /// What to do.
+    /// How to fix the problem.
     pub fix: String,
 }
 
 impl Problem {
-    /// An error.
+    /// Creates an error.
     #[must_use]
     pub fn new(code: Code, text: String, fix: String) -> Self {
         Self { code, is_error: true, text, fix }
     }
 
-    /// The same as an error or as a warning.
+    /// Makes the problem an error if `is_error`, and otherwise a warning.
     #[must_use]
     pub fn error_if(self, is_error: bool) -> Self {
         Self { is_error, ..self }
@@ -116,26 +117,26 @@ impl Problem {
 /// A problem of one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The name of a node, instance or group, as the code says; empty for the cluster.
+    /// The name of the node, instance or group, depending on the code; empty for the cluster.
     pub object: String,
     pub problem: Problem,
-    /// When this master first saw it. Jobs do not know that.
+    /// When this master first saw the problem. `None` in the results of jobs.
     pub since: Option<Timestamp>,
     /// The last event that concerned the object before then, if it was recent.
     pub cause: Option<String>,
 }
 
-/// What was found in the configuration of the cluster, or in one node group.
+/// The results for the cluster configuration, or for one node group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerdictPart {
     /// `None` for the cluster.
     pub group: Option<GroupName>,
-    /// Its nodes, and when each was examined. That is never for one that is offline.
+    /// The group's nodes, and when each was checked. The time is `None` for offline nodes.
     pub nodes: Vec<(NodeName, Option<Timestamp>)>,
     pub findings: Vec<Finding>,
     /// Advice on hypervisor parameters.
     pub assessment: Vec<String>,
-    /// What is worth knowing but no fault.
+    /// Notices that are not problems.
     pub notes: Vec<String>,
 }
 
@@ -148,17 +149,18 @@ pub struct Verdict {
     pub parts: Vec<VerdictPart>,
 }
 
-/// Which other nodes' locks a node has seen in the shared directory, after it took its own.
+/// The result of testing file locks in the shared directory: the locks of other nodes that a node
+/// saw after it took its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LockTest {
-    /// By the node's clock.
+    /// The time of the test, by the node's clock.
     pub time: Timestamp,
-    /// See [`LockTest::byte_of`].
+    /// The locked bytes. See [`LockTest::byte_of`].
     pub seen: BTreeSet<u32>,
 }
 
 impl LockTest {
-    /// How long a node keeps its lock. The directory cannot be unmounted meanwhile.
+    /// How long a node holds its lock. The directory cannot be unmounted meanwhile.
     pub const HELD_FOR: Duration = Duration::from_secs(10);
 
     /// What to do if the test fails.
@@ -170,7 +172,8 @@ impl LockTest {
         node.0.as_fields().0 >> 1
     }
 
-    /// Whether the lock of each test was certainly held during the other one, or taken after it.
+    /// Whether the tests were so close in time that the earlier lock was certainly still held
+    /// during the later test.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         Duration::from_micros(self.time.0.abs_diff(other.time.0)) < Self::HELD_FOR / 2

@@ -1,16 +1,18 @@
-//! A verdict as Ganeti's lines. Jobs and the command share this, so monitoring scripts read both.
+//! Formats the results of `gnt-cluster verify` as Ganeti does.
+//!
+//! Jobs and the CLI share this code, so that monitoring scripts can parse the output of both.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Code, Finding, Problem, Section, VerdictPart};
 use crate::units::Timestamp;
 
-/// A check that can be left out (row O114).
+/// A check that can be skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Skippable {
-    /// Whether each node could fail.
+    /// N+1 redundancy: whether the cluster could survive the failure of each node.
     NplusoneMem,
     /// The advice on hypervisor parameters.
     HvparamAssessment,
@@ -19,14 +21,14 @@ pub enum Skippable {
 /// The options of `verify` that only change what is reported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wording<'a> {
-    /// Whether findings have the form `TYPE:CODE:OBJECT_TYPE:NAME:TEXT`, and nothing follows them.
+    /// Print findings as `TYPE:CODE:OBJECT_TYPE:NAME:TEXT`, without follow-up lines.
     pub error_codes: bool,
     /// These errors count as warnings.
     pub ignored: &'a [Code],
     pub skipped: &'a [Skippable],
-    /// Whether each node gets a line.
+    /// Print a line for each node.
     pub verbose: bool,
-    /// Whether an error of each code is made up, to test programs that read the output.
+    /// Report a simulated error for each code, to test programs that parse the output.
     pub simulate_errors: bool,
 }
 
@@ -43,7 +45,7 @@ const OF_GROUP: &[(Section, &str)] = &[
 ];
 
 impl Wording<'_> {
-    /// Makes the findings of a part what the options ask for.
+    /// Adds, removes and downgrades the findings of `part` according to the options.
     pub fn apply(&self, part: &mut VerdictPart) {
         if self.simulate_errors {
             let sections = if part.group.is_some() { OF_GROUP } else { OF_CLUSTER };
@@ -65,7 +67,7 @@ impl Wording<'_> {
         }
     }
 
-    /// The lines of a part to which the options were applied.
+    /// Formats `part`. Call [`Self::apply`] on it first.
     #[must_use]
     pub fn lines(&self, part: &VerdictPart, now: Timestamp) -> Vec<String> {
         let mut lines = Vec::new();
@@ -123,7 +125,7 @@ impl Wording<'_> {
         }
     }
 
-    /// The line of one finding.
+    /// Formats one finding.
     #[must_use]
     pub fn line(&self, finding: &Finding) -> String {
         let Finding { object, problem: Problem { code, is_error, text, fix }, .. } = finding;
@@ -139,14 +141,14 @@ impl Wording<'_> {
 }
 
 impl VerdictPart {
-    /// Whether it has no error.
+    /// Whether no finding is an error.
     #[must_use]
     pub fn is_good(&self) -> bool {
         self.findings.iter().all(|finding| !finding.problem.is_error)
     }
 }
 
-/// Nodes supply parts of a line, and must not be able to add another one.
+/// Replaces control characters. Nodes supply parts of a line, and must not be able to inject lines.
 fn printable(line: &str) -> String {
     line.replace(char::is_control, " ")
 }

@@ -1,9 +1,9 @@
-//! Block devices that an administrator has attached to all nodes (rows D9, D77).
+//! The `blockdev` template: block devices that an administrator has attached to all nodes.
 
 use super::{Backing, DiskKind, DiskLocation, Features, Reach, Rules};
 use crate::params::is_plain_path;
 
-/// Only the names below it are the same on every node and after every boot.
+/// Only device names below this directory are the same on every node and after every boot.
 const STABLE_NAMES: &str = "/dev/disk/";
 
 /// Such a disk is always adopted, and keeps its path.
@@ -22,15 +22,15 @@ fn path(location: &DiskLocation) -> &str {
     if let DiskLocation::Blockdev { path } = location { path } else { "" }
 }
 
-/// A device has no stable name. The message follows the path.
+/// A device path that is not stable. The message is meant to be printed after the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("is not a path below {STABLE_NAMES}")]
 pub struct InvalidDevicePath;
 
-/// Whether a device of this path may become a disk.
+/// Checks that the device at `path` may be adopted as a disk.
 ///
 /// # Errors
-/// When it is not a plain path below `/dev/disk/`.
+/// [`InvalidDevicePath`] unless it is a plain path below `/dev/disk/`.
 pub fn check_device_path(path: &str) -> Result<(), InvalidDevicePath> {
     if path.starts_with(STABLE_NAMES) && is_plain_path(path) {
         Ok(())

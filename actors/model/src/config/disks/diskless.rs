@@ -1,10 +1,10 @@
-//! No disks.
+//! The `diskless` template.
 
 use super::{Reach, Rules, fake};
 
 pub(crate) const RULES: Rules = Rules {
     in_ganeti: "diskless",
     reach: Reach::Everywhere,
-    // Nothing asks where its disks are: the opcode refuses disks.
+    // The location rules are never used, because the opcodes reject disks for this template.
     ..fake::RULES
 };

@@ -1,4 +1,4 @@
-//! DRBD on two logical volumes of each of two nodes (rows D3, D50, D53 to D56).
+//! The `drbd` template: DRBD on a data volume and a metadata volume on each of two nodes.
 
 use std::fmt;
 
@@ -10,12 +10,12 @@ use super::{
 use crate::params::{InheritedValue, REDACTED, inherited_params};
 use crate::units::MiB;
 
-/// The first port for replication and displays (row D53). Firewalls know this range.
+/// The first TCP port for replication and displays, as in Ganeti. Firewalls rely on this range.
 pub const PORT_FIRST: u16 = 11_000;
-/// The last of them.
+/// The last port of that range.
 pub const PORT_LAST: u16 = 14_999;
-/// Replication uses the ports up to this one when those are taken. Linux gives higher ones to
-/// outgoing connections.
+/// Replication uses ports up to this one when the normal range is full. Linux assigns higher ports
+/// to outgoing connections.
 pub const PORT_SPARE_LAST: u16 = 32_767;
 
 inherited_params! {
@@ -134,7 +134,7 @@ pub(crate) const RULES: Rules = Rules {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DrbdLink {
-    /// The number of its device on both nodes. It stays for life, and occupies the port
+    /// The DRBD minor on both nodes, which never changes. It also reserves the port
     /// [`PORT_FIRST`] + `minor`, so that one reservation covers both.
     pub minor: u16,
     /// The TCP port on both nodes; 0 until it is chosen. A new secondary node comes with a new port
@@ -142,22 +142,23 @@ pub struct DrbdLink {
     pub port: u16,
     /// Random, and new for each pair of replicas. The master derives `secret` from it.
     pub salt: SharedSecret,
-    /// Only in calls of nodes, never in the log.
+    /// Set only in calls to nodes, never in the log.
     pub secret: Option<SharedSecret>,
-    /// Where the primary and the secondary node replicate. The state keeps this up to date.
+    /// The replication addresses of the primary and the secondary node. The state machine keeps
+    /// this up to date.
     pub addresses: [String; 2],
-    /// The node whose replica has the id 0 in DRBD 9, and whether it is the primary one. The other
-    /// has the id 1; a new secondary node inherits the id of the old one. The state keeps this up
-    /// to date.
+    /// The node whose replica has DRBD 9 node id 0, and whether it is the primary node. Its peer
+    /// has id 1; a new secondary node inherits the id of the old one. The state machine keeps this
+    /// up to date.
     pub first: Option<(crate::ids::NodeUuid, bool)>,
-    /// The parameters that the cluster or the group sets. The state keeps this up to date.
+    /// The parameters that the cluster or the group sets. The state machine keeps this up to date.
     pub parameters: DrbdOverrides,
-    /// The cluster's usermode helper, if it has one. The state keeps this up to date.
+    /// The cluster's usermode helper, if it has one. The state machine keeps this up to date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usermode_helper: Option<String>,
 }
 
-/// What the replicas of a disk prove to each other that they know.
+/// The secret with which the replicas of a disk authenticate each other.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SharedSecret(pub String);
@@ -175,7 +176,7 @@ impl DrbdLink {
         &self.secret.as_ref().unwrap_or(&self.salt).0
     }
 
-    /// The ports that it occupies.
+    /// The ports that the link reserves.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         let of_minor = Some(PORT_FIRST.saturating_add(self.minor)).filter(|it| *it != self.port);
         let is_chosen = self.port != 0;
@@ -186,7 +187,7 @@ impl DrbdLink {
 /// Bytes of a disk that one byte of DRBD's bitmap describes.
 const BITMAP_RATIO: u64 = 32_768;
 
-/// The size of the metadata for a disk. It cannot grow safely, so it has room for twice the size.
+/// The metadata size for a disk. Metadata cannot grow safely, so it covers twice the disk size.
 #[must_use]
 pub fn drbd_metadata_for(size: MiB) -> MiB {
     MiB((2 * size.0.div_ceil(BITMAP_RATIO) + 1).max(128))
@@ -224,23 +225,23 @@ fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
 }
 
 impl DiskLocation {
-    /// How its replicas reach each other, if it is a DRBD disk.
+    /// The replication link, if this is a DRBD disk.
     #[must_use]
     pub fn link(&self) -> Option<&DrbdLink> {
         if let Self::Drbd { link, .. } = self { Some(link) } else { None }
     }
 
-    /// The same, to change it.
+    /// The mutable replication link, if this is a DRBD disk.
     pub fn link_mut(&mut self) -> Option<&mut DrbdLink> {
         if let Self::Drbd { link, .. } = self { Some(link) } else { None }
     }
 
-    /// The ports that it occupies.
+    /// The ports that the disk reserves.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         self.link().map(DrbdLink::ports).into_iter().flatten()
     }
 
-    /// Takes out what views must not show.
+    /// Removes the secrets, which views must not show.
     pub fn redact(&mut self) {
         if let Some(link) = self.link_mut() {
             REDACTED.clone_into(&mut link.salt.0);
@@ -248,7 +249,7 @@ impl DiskLocation {
         }
     }
 
-    /// The logical volumes that it has on each of its nodes, as group and name; the data first.
+    /// The disk's logical volumes on each node, as volume group and name. The data volume is first.
     #[must_use]
     pub fn logical_volumes(&self) -> Vec<(&str, &str)> {
         match self {

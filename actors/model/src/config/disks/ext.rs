@@ -1,4 +1,4 @@
-//! Volumes that the scripts of an external provider manage (rows D8, D50, X88).
+//! The `ext` template: volumes that the scripts of an external storage provider manage.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
     vec![("DRIVER", provider.clone()), ("ID", name.clone())]
 }
 
-/// Why the parameters of an `ext` disk are refused.
+/// Why the parameters of an `ext` disk are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExtParamsError {
     #[error("template ext needs provider=NAME")]
@@ -79,10 +79,10 @@ impl DiskLocation {
     }
 }
 
-/// Whether these name a provider, and can be given to its scripts as variables.
+/// Checks that the parameters name a provider and can be passed to its scripts as variables.
 ///
 /// # Errors
-/// When the provider is missing, or a name or value is not valid.
+/// An [`ExtParamsError`] if the provider is missing or invalid, or a parameter is invalid.
 pub fn check_ext_params(parameters: &BTreeMap<String, String>) -> Result<(), ExtParamsError> {
     let is_word = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
     let is_bad = |(key, value): &(&String, &String)| {

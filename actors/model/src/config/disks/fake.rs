@@ -1,4 +1,4 @@
-//! Disks that exist only in a record, for tests.
+//! The `fake` template for tests: disks that are only records and hold no data.
 
 use super::{DiskKind, DiskLocation, Features, Reach, Rules};
 

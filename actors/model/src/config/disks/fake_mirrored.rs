@@ -1,4 +1,4 @@
-//! Disks that exist only in a record, with a replica on each of two nodes.
+//! The `fake-mirrored` template for tests: fake disks with a replica on each of two nodes.
 
 use super::{DiskLocation, Reach, Rules, fake};
 

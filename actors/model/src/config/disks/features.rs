@@ -1,4 +1,4 @@
-//! What the storage of a disk template can do. Logical units ask this, and never name a template.
+//! The capabilities of disk templates. Logical units check these and never name a template.
 
 use super::DiskTemplate;
 
@@ -7,7 +7,7 @@ use super::DiskTemplate;
 pub struct Features {
     /// Where its disks take their space from.
     pub backing: Backing,
-    /// Whether a disk can be made of a volume or device that exists.
+    /// Whether an existing volume or device can be adopted as a disk.
     pub adopts: bool,
     /// Whether users can keep snapshots.
     pub user_snapshots: bool,
@@ -24,13 +24,13 @@ pub struct Features {
     pub live_conversion: bool,
     /// The template to which the disks of a stopped guest can be converted without a copy.
     pub in_place_conversion: Option<DiskTemplate>,
-    /// What it takes to find out whether a disk exists.
+    /// How a node finds out whether a disk exists.
     pub lookup: Lookup,
-    /// How a node that does not respond is kept from writing.
+    /// How an unresponsive node is prevented from writing.
     pub fencing: Fencing,
     /// The cluster setting that names its pool, if there is one.
     pub pool_setting: Option<&'static str>,
-    /// Whether its pool is marked as the property of one cluster, so that no other can use it.
+    /// Whether its pool is marked as owned by one cluster, so that no other can use it.
     pub pool_has_owner: bool,
     /// Explains a lack of space in the named pool, where the free space alone would mislead.
     pub explain_full_pool: Option<fn(&str) -> String>,
@@ -71,7 +71,7 @@ pub enum Backing {
     Other,
 }
 
-/// What it takes to find out whether a disk exists.
+/// How a node finds out whether a disk exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// The node can see it.
@@ -83,12 +83,12 @@ pub enum Lookup {
     Attach,
 }
 
-/// How a node that does not respond is kept from writing to a shared disk.
+/// How an unresponsive node is prevented from writing to a shared disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fencing {
-    /// Nothing that concerns the master.
+    /// The master has nothing to do.
     None,
-    /// The new node waits until the file server has ended the old node's locks.
+    /// The new node waits until the old node's locks have expired on the file server.
     LockLease,
     /// The storage refuses the old node's client. That node must map the disk again afterwards.
     Blocklist,

@@ -1,8 +1,8 @@
-//! Image files in a directory of the node (row D72).
+//! The `file` template: image files in a local directory of the node.
 
 use super::{Backing, DiskKind, DiskLocation, Features, NewDisk, Reach, Rules};
 
-/// The driver of disks in files, of which Ganeti has one for each hypervisor; this is its default.
+/// Ganeti's default file driver.
 const DRIVER: &str = "loop";
 
 pub(crate) const RULES: Rules = Rules {
@@ -21,14 +21,14 @@ pub(crate) const RULES: Rules = Rules {
     id: |location| vec![("DRIVER", DRIVER.into()), ("ID", file(location).into())],
 };
 
-/// As in Ganeti (row D50).
+/// The path of a new disk, in the same layout as in Ganeti.
 pub(crate) fn path(new: &NewDisk<'_>) -> String {
     let NewDisk { uuid, index, instance, pool, directory, .. } = new;
     let below = directory.map_or(String::new(), |directory| format!("{directory}/"));
     format!("{pool}/{below}{instance}/{uuid}.file.disk{index}")
 }
 
-/// The path of a disk. Its file system says what is free there.
+/// The path of an existing disk. It also serves as the pool: its file system has the free space.
 pub(crate) fn file(location: &DiskLocation) -> &str {
     match location {
         DiskLocation::File { path } | DiskLocation::SharedFile { path } => path,

@@ -1,4 +1,4 @@
-//! Image files in a Gluster volume, which each node mounts (rows D6, D39, D50, S31).
+//! The `gluster` template: image files in a Gluster volume that each node mounts.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ impl InheritedValue for GlusterAccess {
     }
 }
 
-/// Below it nodes mount volumes, unless the cluster names another directory (row S34).
+/// The default directory below which nodes mount Gluster volumes.
 pub const GLUSTER_DIRECTORY: &str = "/var/run/gantry/gluster";
 
 pub(crate) const RULES: Rules = Rules {

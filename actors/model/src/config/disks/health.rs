@@ -1,4 +1,4 @@
-//! What nodes report to be wrong with disks, and what repairs it (rows S66, D84, D85).
+//! Disk problems that nodes report, and advice on how to repair them.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,26 +13,26 @@ use crate::units::{MiB, Timestamp};
 pub enum DiskTrouble {
     /// Its storage on this node is missing or has failed.
     Failed,
-    /// The same, and the log knows that the other replica is stale.
+    /// The local storage has failed, and the log records the other replica as stale.
     OnlyCopyFailed,
-    /// The log knows that this replica has missed writes since this time.
+    /// The log records that this replica has missed writes since this time.
     Outdated { since: Timestamp },
     /// The storage of the other replica has failed.
     PeerFailed,
-    /// The replicas try to reach each other, in vain.
+    /// The replicas are trying to connect but cannot reach each other.
     Disconnected,
-    /// This replica has stopped trying, usually because both were written independently.
+    /// This replica has stopped trying to connect, usually after a split brain.
     StandAlone,
     /// One replica is being copied to the other.
     Syncing { missing: MiB },
-    /// The log knows that its content is unusable.
+    /// The log records that the disk's content is unusable.
     Damaged(DiskDamage),
-    /// Its thin pool is nearly or completely full, of data or of metadata.
+    /// The data or metadata space of the disk's thin pool is nearly or completely full.
     PoolFull { percent: u8 },
 }
 
 impl DiskTrouble {
-    /// How lists and filters show it.
+    /// The value that lists and filters show.
     #[must_use]
     pub fn health(self) -> DiskHealth {
         match self {
@@ -50,13 +50,13 @@ impl DiskTrouble {
         }
     }
 
-    /// Whether what the guest writes reaches only one of two replicas.
+    /// Whether the guest's writes reach only one of the two replicas.
     #[must_use]
     pub fn is_cut_off(self) -> bool {
         matches!(self, Self::Disconnected | Self::StandAlone)
     }
 
-    /// What the primary node's report means for a disk of `instance`, and what to do.
+    /// Explains a problem that the primary node reports for a disk of `instance`, and the remedy.
     #[must_use]
     pub fn advice(self, instance: &InstanceName, disk: &crate::config::Disk) -> String {
         let replace = |how: &str| format!("`gnt-instance replace-disks {how} {instance}`");

@@ -1,7 +1,7 @@
-//! Disk templates: everything that one means to the master is in its file.
+//! Disk templates as the master sees them, with one file per template.
 //!
-//! Adding one: a file with its [`Rules`], and an entry in the table below. What its disks are on a
-//! node is the business of its storage.
+//! To add a template, write a file with its [`Rules`] and add an entry to the table below. The
+//! storage backend implements the disks on the node.
 
 mod blockdev;
 mod diskless;
@@ -45,31 +45,31 @@ use crate::ids::DiskUuid;
 use crate::names::InstanceName;
 use crate::params::InheritedValue;
 
-/// What a disk template means to the master.
+/// How the master handles a disk template.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// The name of the template of Ganeti's that behaves like it: its own, except for the fakes.
+    /// The name of the equivalent Ganeti template. It differs only for templates that Ganeti lacks.
     pub in_ganeti: &'static str,
     /// Which nodes can run an instance with such disks.
     pub reach: Reach,
     /// What such a disk is on its node.
     pub kind: DiskKind,
     pub features: Features,
-    /// The cluster's pool for such disks: a directory, a volume group. Empty if it has none, or if
-    /// such disks need none.
+    /// Returns the cluster's pool for such disks, such as a directory or a volume group. Empty if
+    /// the cluster has none or the disks need none.
     pub pool: fn(&Cluster) -> &str,
-    /// Where a new disk will be.
+    /// Computes the location of a new disk.
     pub locate: fn(&NewDisk<'_>) -> DiskLocation,
-    /// The pool of an existing disk.
+    /// Returns the pool of an existing disk.
     pub pool_of: fn(&DiskLocation) -> &str,
-    /// What identifies a disk in its storage, with the names that Ganeti gives to the parts.
+    /// Returns the parts of a disk's logical id, with Ganeti's names for them.
     pub id: fn(&DiskLocation) -> Vec<(&'static str, String)>,
 }
 
 /// Which nodes can run an instance with certain disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// The node that has them.
+    /// Only the node that stores the disks.
     Node,
     /// Two nodes, each of which has a replica.
     Pair,
@@ -80,7 +80,7 @@ pub enum Reach {
 /// What a disk is on its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKind {
-    /// An entry in a list: it holds no data.
+    /// Only a record, which holds no data.
     Record,
     /// A file.
     File,
@@ -92,13 +92,13 @@ pub enum DiskKind {
 #[derive(Clone, Copy, Debug)]
 pub struct NewDisk<'a> {
     pub uuid: DiskUuid,
-    /// Its place among the disks of the instance, from 0.
+    /// The position among the disks of the instance, from 0.
     pub index: u32,
     /// The name of the instance.
     pub instance: &'a InstanceName,
-    /// The pool that it comes from.
+    /// The pool to allocate from.
     pub pool: &'a str,
-    /// The directory below that of the cluster, where disks are files.
+    /// For file-based disks: a subdirectory of the cluster's storage directory.
     pub directory: Option<&'a str>,
     /// The provider of external storage, and its parameters.
     pub ext_params: &'a BTreeMap<String, String>,
@@ -106,24 +106,24 @@ pub struct NewDisk<'a> {
     pub defaults: Defaults<'a>,
 }
 
-/// The key by which one disk chooses how guests reach it, among [`NewDisk::ext_params`].
+/// The key in [`NewDisk::ext_params`] that overrides the access mode for one disk.
 pub const ACCESS: &str = "access";
 
 impl NewDisk<'_> {
-    /// Whether the hypervisor connects to the storage directly (rows D37, D40).
+    /// Whether the hypervisor connects to the storage directly.
     fn is_userspace(&self, inherited: DiskAccess) -> bool {
         let own = self.ext_params.get(ACCESS).and_then(|text| DiskAccess::parse(text));
         own.unwrap_or(inherited) == DiskAccess::Userspace
     }
 }
 
-/// The table of templates: `Name "word" = file { fields of its location }`.
+/// Declares the templates. Each entry is `Variant "name" = module { fields of its location }`.
 macro_rules! templates {
     ($(
         $(#[$doc:meta])* $name:ident $word:literal = $file:ident
         $({ $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })?
     )*) => {
-        /// How the disks of an instance are stored (row O106).
+        /// How the disks of an instance are stored.
         #[derive(
             Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
         )]
@@ -136,10 +136,10 @@ macro_rules! templates {
         }
 
         impl DiskTemplate {
-            /// All of them.
+            /// All templates.
             pub const ALL: [Self; 1 + [$($word),*].len()] = [Self::Diskless, $(Self::$name),*];
 
-            /// Ganeti's word.
+            /// The name of the template in commands and in the configuration.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self {
@@ -148,7 +148,7 @@ macro_rules! templates {
                 }
             }
 
-            /// What it means to the master.
+            /// How the master handles this template.
             #[must_use]
             pub fn rules(self) -> &'static Rules {
                 match self {
@@ -166,7 +166,6 @@ macro_rules! templates {
             $name $({ $($(#[$field_doc])* $field: $type,)* })?,)*
         }
 
-        /// Ganeti's names for these templates as a JSON list, each name once.
 pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
     let mut seen = BTreeSet::new();
     let names = templates.iter().map(|template| template.in_ganeti());
@@ -174,7 +173,7 @@ pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
 }
 
 impl DiskLocation {
-            /// How it is stored.
+            /// The template of a disk at this location.
             #[must_use]
             pub fn template(&self) -> DiskTemplate {
                 match self { $(Self::$name { .. } => DiskTemplate::$name,)* }
@@ -186,12 +185,12 @@ impl DiskLocation {
 templates! {
     /// Image files in a directory of the node.
     File "file" = file {
-        /// Absolute.
+        /// An absolute path.
         path: String,
     }
     /// Image files in a directory that all nodes share.
     SharedFile "sharedfile" = sharedfile {
-        /// Absolute, the same on every node.
+        /// An absolute path, the same on every node.
         path: String,
     }
     /// Logical volumes of LVM.
@@ -199,9 +198,9 @@ templates! {
         group: String,
         /// The name of the volume.
         name: String,
-        /// Over how many physical volumes it should be spread.
+        /// The number of physical volumes to stripe over.
         stripes: u32,
-        /// How many physical volumes it has to itself instead, with exclusive storage.
+        /// With exclusive storage, the number of dedicated physical volumes. Replaces `stripes`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         spindles: Option<u32>,
     }
@@ -223,12 +222,12 @@ templates! {
     /// Images in a Ceph cluster.
     Rbd "rbd" = rbd {
         pool: String,
-        /// Empty for the default one.
+        /// Empty for the default namespace.
         namespace: String,
         name: String,
         /// The client's id; empty for Ceph's default.
         user: String,
-        /// Whether the hypervisor connects by itself, instead of through the kernel.
+        /// Whether the hypervisor connects directly, instead of through the kernel.
         userspace: bool,
     }
     /// Image files in a Gluster volume.
@@ -237,7 +236,7 @@ templates! {
         host: String,
         port: u16,
         volume: String,
-        /// Absolute; the volume is mounted two levels above it.
+        /// An absolute path. The volume is mounted two levels above it.
         path: String,
     }
     /// Volumes of an external provider.
@@ -247,7 +246,7 @@ templates! {
         parameters: BTreeMap<String, String>,
         /// Whether the hypervisor uses the provider's URI, instead of its device.
         userspace: bool,
-        /// The name that the user has given to the disk. Only set in what a node is told.
+        /// The name that the user has given to the disk. Set only in calls to nodes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         label: Option<String>,
     }
@@ -262,7 +261,7 @@ templates! {
 }
 
 impl DiskTemplate {
-    /// What its storage can do.
+    /// The capabilities of the template's storage.
     #[must_use]
     pub fn features(self) -> &'static Features {
         &self.rules().features
@@ -274,7 +273,7 @@ impl DiskTemplate {
         self.rules().reach == Reach::Pair
     }
 
-    /// Whether every node can run an instance with such disks, as they are.
+    /// Whether every node can run an instance with such disks without copying them.
     #[must_use]
     pub fn is_everywhere(self) -> bool {
         self.rules().reach == Reach::Everywhere
@@ -304,13 +303,13 @@ impl DiskTemplate {
         self.features().backing == Backing::VolumeGroup
     }
 
-    /// The template of Ganeti's that behaves like it, for tools that know no others.
+    /// The name of the equivalent Ganeti template, for tools that know only those.
     #[must_use]
     pub fn in_ganeti(self) -> &'static str {
         self.rules().in_ganeti
     }
 
-    /// From Ganeti's word.
+    /// The inverse of [`Self::as_str`].
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|template| template.as_str() == word)
@@ -324,7 +323,7 @@ impl std::fmt::Display for DiskTemplate {
 }
 
 impl DiskLocation {
-    /// A logical volume that exists.
+    /// The location of an existing logical volume.
     #[must_use]
     pub fn volume(group: String, name: String) -> Self {
         Self::Plain { group, name, stripes: 1, spindles: None }
@@ -346,20 +345,20 @@ impl DiskLocation {
         matches!(self, Self::Rbd { userspace: true, .. } | Self::Ext { userspace: true, .. })
     }
 
-    /// Gives the logical volume that holds its data another name, if it has such a volume.
+    /// Changes the name of the data volume, if the disk is `plain` or `drbd`.
     pub fn rename_data_volume(&mut self, new_name: &str) {
         if let Self::Plain { name, .. } | Self::Drbd { name, .. } = self {
             new_name.clone_into(name);
         }
     }
 
-    /// How many physical volumes it has to itself, if any.
+    /// The number of dedicated physical volumes, with exclusive storage.
     #[must_use]
     pub fn spindles(&self) -> Option<u32> {
         if let Self::Plain { spindles, .. } = self { *spindles } else { None }
     }
 
-    /// With what a user has chosen for this one disk, as far as its template has that.
+    /// Applies the user's `metavg` and `spindles` options, if the template supports them.
     #[must_use]
     pub fn with(mut self, metavg: Option<&String>, wanted: Option<u32>) -> Self {
         match (&mut self, metavg) {
@@ -370,8 +369,8 @@ impl DiskLocation {
         self
     }
 
-    /// Where the disk belongs once its instance is called `name`; `None` if its storage does not
-    /// record that name.
+    /// The disk's location after its instance is renamed to `name`. `None` if the storage does not
+    /// record the instance name.
     #[must_use]
     pub fn for_owner(&self, name: &InstanceName) -> Option<Self> {
         let mut moved = self.clone();
@@ -384,7 +383,7 @@ impl DiskLocation {
         records.then_some(moved)
     }
 
-    /// The place of a copy with the id `disk`, where disks are stored on one node or by a provider.
+    /// The location of a copy with the id `disk`, for node-local and `ext` disks.
     #[must_use]
     pub fn named_after(&self, disk: DiskUuid, index: u32) -> Self {
         let mut copy = self.clone();
@@ -402,20 +401,20 @@ impl DiskLocation {
         copy
     }
 
-    /// The pool that it takes its space from: a directory, a volume group.
+    /// The pool that the disk is allocated from, such as a directory or a volume group.
     #[must_use]
     pub fn pool(&self) -> &str {
         (self.template().rules().pool_of)(self)
     }
 
-    /// What identifies it in its storage, with the names that Ganeti gives to the parts.
+    /// The parts of the disk's logical id, with Ganeti's names for them.
     #[must_use]
     pub fn id(&self) -> Vec<(&'static str, String)> {
         (self.template().rules().id)(self)
     }
 }
 
-/// For people: `file /srv/disks/a`, `volume xenvg/a`.
+/// A description for messages, such as `file /srv/disks/a` or `volume xenvg/a`.
 impl std::fmt::Display for DiskLocation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.template().rules().kind {

@@ -1,4 +1,4 @@
-//! Logical volumes of LVM (rows D2, D35, D50, D70).
+//! The `plain` template: LVM logical volumes.
 
 use super::{Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules};
 use crate::params::inherited_params;
@@ -39,7 +39,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
     }
 }
 
-/// Its group and its name.
+/// Returns the volume group and the volume name.
 fn id(location: &DiskLocation) -> (&str, &str) {
     match location {
         DiskLocation::Plain { group, name, .. } | DiskLocation::Thin { group, name } => {
@@ -49,21 +49,22 @@ fn id(location: &DiskLocation) -> (&str, &str) {
     }
 }
 
-/// Most characters of the names of a group and a volume together, with hyphens counted twice: what
-/// the kernel takes as the name of a device.
+/// Maximum combined length of a volume group name and a volume name, with hyphens counted twice.
+/// This is the kernel's limit for device-mapper names.
 const BOTH_NAMES_MAX: usize = 124;
 
-/// What our own names of volumes take of that: an id, and `.disk15_data_replaced`.
+/// The longest volume name that Gantry generates: a UUID (its 4 hyphens count twice) and
+/// `.disk15_data_replaced`.
 const OWN_NAME: usize = 36 + 4 + 21;
 
-/// Beginnings and parts of names that LVM keeps for itself.
+/// Name prefixes and substrings that LVM reserves.
 const RESERVED_BEGINNINGS: [&str; 2] = ["snapshot", "pvmove"];
 const RESERVED_PARTS: [&str; 17] = [
     "_mimage", "_mlog", "_tdata", "_tmeta", "_cdata", "_cmeta", "_corig", "_cpool", "_cvol",
     "_rimage", "_rmeta", "_vorigin", "_vdata", "_pmspare", "_iorig", "_imeta", "_wcorig",
 ];
 
-/// Why a volume or a volume group cannot have a name. Each message follows the name.
+/// Why a volume or volume group name is invalid. Each message is meant to follow the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LvmNameError {
     #[error("is not a valid LVM name: only letters, digits and + _ . - are allowed")]
@@ -76,10 +77,10 @@ pub enum LvmNameError {
     NoRoomForVolumes,
 }
 
-/// Whether LVM can have a volume of this name.
+/// Checks that LVM accepts a volume with this name.
 ///
 /// # Errors
-/// When the name has other characters than LVM allows, is reserved, or is too long.
+/// [`LvmNameError::InvalidCharacters`], [`LvmNameError::Reserved`] or [`LvmNameError::TooLong`].
 pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
     if name.is_empty() || !name.chars().all(allowed) || name.starts_with('-') {
@@ -97,10 +98,11 @@ pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
     Ok(())
 }
 
-/// Whether a volume group of this name can have disks of instances.
+/// Checks that a volume group with this name can store instance disks.
 ///
 /// # Errors
-/// As [`check_volume_name`], and when the name leaves no room for those of volumes.
+/// The errors of [`check_volume_name`], and [`LvmNameError::NoRoomForVolumes`] if the name is too
+/// long to be combined with the generated volume names.
 pub fn check_group_name(name: &str) -> Result<(), LvmNameError> {
     check_volume_name(name)?;
     if length(name) + OWN_NAME > BOTH_NAMES_MAX {

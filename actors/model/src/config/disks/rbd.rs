@@ -1,4 +1,4 @@
-//! Images in a Ceph cluster (rows D7, D36 to D38, D50).
+//! The `rbd` template: images in a Ceph cluster.
 
 use super::{DiskAccess, DiskKind, DiskLocation, Features, Fencing, Lookup, NewDisk, Reach, Rules};
 use crate::params::inherited_params;

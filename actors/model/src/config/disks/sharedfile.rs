@@ -1,4 +1,4 @@
-//! Image files in a directory that all nodes share (row D73).
+//! The `sharedfile` template: image files in a directory that all nodes share.
 
 use super::{Backing, DiskLocation, Features, Fencing, Reach, Rules, file};
 

@@ -1,11 +1,11 @@
-//! Temporary snapshots, from which a disk is read while its guest runs (D122).
+//! Temporary snapshots, from which a disk is read while its guest runs.
 
 use super::DiskLocation;
 use crate::config::{DiskMode, Volume};
 use crate::ids::DiskUuid;
 
 impl Volume {
-    /// The logical volume that holds its data, if there is one. Only these have such snapshots.
+    /// The volume that holds the disk's data. `None` if the template has no temporary snapshots.
     #[must_use]
     pub fn data_volume(&self) -> Option<Self> {
         let location = match &self.location {
@@ -20,7 +20,7 @@ impl Volume {
         Some(Self { location, replica: None, ..self.clone() })
     }
 
-    /// Its snapshot with this id, whether that exists or not.
+    /// Describes the temporary snapshot with this id, which need not exist.
     #[must_use]
     pub fn snapshot(&self, id: DiskUuid) -> Option<Self> {
         let data = self.data_volume()?;
@@ -29,7 +29,7 @@ impl Volume {
                 DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
             }
             mut location @ DiskLocation::Ext { .. } => {
-                // As in Ganeti, so a disk has only one.
+                // The name is fixed, as in Ganeti, so a disk can have only one snapshot.
                 if let DiskLocation::Ext { name, .. } = &mut location {
                     name.push_str(".snap");
                 }

@@ -1,8 +1,8 @@
-//! Thin volumes of LVM, which take space only for what is written. Ganeti has none.
+//! The `thin` template: LVM thin volumes, which allocate space on write. Not in Ganeti.
 
 use super::{Backing, DiskLocation, Features, Rules, plain};
 
-/// The name of the thin pool in each volume group that has one for disks.
+/// The name of the thin pool for disks in a volume group.
 pub const THIN_POOL: &str = "thin";
 
 pub(crate) const RULES: Rules = Rules {

@@ -1,4 +1,5 @@
-//! Every opcode in Ganeti's form: read, shown and read again; and every way in which it is refused.
+//! Tests that every opcode round-trips through Ganeti's JSON format, and that invalid documents
+//! are rejected.
 
 use serde_json::json;
 
@@ -6,12 +7,12 @@ use super::*;
 
 const ID: &str = "00000000-0000-4000-8000-000000000001";
 
-/// One of each, with as little as it takes.
+/// A minimal document for each opcode.
 fn smallest() -> Vec<Value> {
     OpCode::smallest()
 }
 
-/// The one of this name.
+/// The minimal document for the opcode `op_id`.
 fn of(op_id: &str) -> Value {
     let found = smallest().into_iter().find(|document| document["OP_ID"] == op_id);
     found.unwrap_or_else(|| panic!("{op_id} is not there"))
@@ -34,7 +35,7 @@ fn with(document: &Value, field: &str, value: Value) -> Value {
     changed
 }
 
-/// All fields of an opcode with the values that they have where nothing is said.
+/// All fields of an opcode, with defaults filled in.
 fn filled(document: &Value) -> Map<String, Value> {
     match read(document).input_fields() {
         Value::Object(fields) => fields,

@@ -1,4 +1,4 @@
-//! The table of parameters: names, defaults, encodings.
+//! Tests of the names, defaults and encodings of parameters.
 
 use super::super::{FakeParams, HvOverrides, HypervisorKind, KvmOverrides, KvmParams};
 use super::*;

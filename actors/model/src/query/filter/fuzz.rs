@@ -1,4 +1,4 @@
-//! Whatever is sent: a filter within its limits that comes back, or refused.
+//! Fuzz tests: any input is either rejected or yields a valid filter that round-trips.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The serialised form: nested lists, each with its operator in front (C212).
+//! Serialization of filters as nested lists that begin with an operator, as in Ganeti.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ const IS_TRUE: &str = "?";
 const MATCHES: &str = "=~";
 const CONTAINS: &str = "=[]";
 
-/// Every operator there is, for messages.
+/// All operators, for error messages.
 const OPERATORS: &[&str] =
     &[ALL, ANY, NOT, IS_TRUE, "==", "=", "!=", "<", "<=", ">", ">=", MATCHES, CONTAINS];
 
@@ -54,7 +54,7 @@ impl<'de> Deserialize<'de> for Filter {
     }
 }
 
-/// Reads one node; the limits are checked before anything is made of what is deeper.
+/// Deserializes one tree node. It checks the limits before it descends into the children.
 struct Node<'b> {
     depth: usize,
     budget: &'b mut Budget,

@@ -1,4 +1,4 @@
-//! The serialised form, and its limits.
+//! Tests of the serialization and the limits of filters.
 
 use serde_json::{Value, json};
 

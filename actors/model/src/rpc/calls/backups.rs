@@ -1,4 +1,4 @@
-//! The call for work on a repository of backups.
+//! The node call that operates on a backup repository.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -11,31 +11,32 @@ use crate::names::InstanceName;
 use crate::params::HypervisorKind;
 use crate::units::Millis;
 
-/// Works for some time, and answers how far it is unless it has ended. The same call, as another
-/// step, continues; after a restart of the daemon it begins again. Nothing happens in between.
+/// Runs a backup task for a limited time, and returns the progress unless the task has finished.
+/// Repeating the call as a new step continues the task, which pauses between calls. After a daemon
+/// restart, the task starts over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeBackup {
-    /// Tells this work from all others, also from the same work of an earlier job.
+    /// The unique id of the task. An earlier job that did the same had a different id.
     pub work: Uuid,
     pub repository: Box<Repository>,
     pub action: BackupAction,
-    /// `None` abandons the work.
+    /// How long to run before returning the progress. `None` abandons the task.
     pub report_after: Option<Millis>,
 }
 
-/// What is done.
+/// The task that a [`NodeBackup`] runs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum BackupAction {
     /// Creates the repository, or checks the key of one that exists.
     Prepare,
-    /// Makes this the key of the repository, unless it is that already.
+    /// Changes the repository's key, unless it already has this one.
     ChangeKey(crate::params::SecretParams),
-    /// Makes a backup, unless it exists.
+    /// Creates a backup, unless it exists.
     Create(Box<NewBackup>),
-    /// Writes a disk of a backup, which had the id `from`, to a disk that no guest uses.
+    /// Restores the backup's disk with the id `from` to a disk that no guest uses.
     Restore {
         instance: InstanceName,
         id: BackupId,
@@ -43,45 +44,46 @@ pub enum BackupAction {
         disk: Box<Volume>,
         is_blank: bool,
     },
-    /// A part of a restore during which the guest runs.
+    /// Runs one stage of a live restore.
     Live(Box<LiveRestore>),
-    /// Fails if one of these backups could not be restored. `disks` are ids as in `from`; none
-    /// means all.
+    /// Fails if one of these backups could not be restored. `disks` are ids as in `from`; an empty
+    /// list means all disks.
     Verify { instance: Option<InstanceName>, id: Option<BackupId>, disks: Vec<String> },
     /// Removes backups, and frees their space.
     Prune(Victims),
 }
 
-/// The guest reads from the backup and writes to overlays, until its disks have both.
+/// A restore during which the guest runs. The guest reads from the backup and writes to overlays,
+/// until its disks contain the data of both.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LiveRestore {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
-    /// The instance of the backup.
+    /// The name of the instance that was backed up.
     pub name: InstanceName,
     pub id: BackupId,
-    /// Each new disk, after the id of the disk that it gets from the backup.
+    /// The id of each disk in the backup, and the new disk to restore it to.
     pub disks: Vec<(String, Volume)>,
     pub stage: LiveStage,
 }
 
-/// In this order.
+/// The stages of a live restore, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LiveStage {
-    /// Gives overlays to a guest that has not executed yet.
+    /// Attaches overlays to a guest that has not started executing yet.
     Cover,
     /// Restores one of the disks.
     Fill { index: usize, is_blank: bool },
-    /// Copies the overlays onto the disks, and lets the guest use these.
+    /// Copies the overlays onto the disks, and switches the guest to the disks.
     Merge,
     /// Closes the backup.
     End,
 }
 
-/// A backup that is to be made.
+/// The parameters of a new backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NewBackup {
@@ -89,36 +91,36 @@ pub struct NewBackup {
     pub instance: InstanceUuid,
     pub name: InstanceName,
     pub config: ExportConfig,
-    /// The id of each disk, with what is read: the disk or its snapshot.
+    /// The id of each disk, and the volume to read: the disk or its snapshot.
     pub disks: Vec<(DiskUuid, Volume)>,
     pub reads: BackupSource,
-    /// Whether what is read can be longer than the disk of the guest: the volume below DRBD.
+    /// Whether a volume can be larger than the guest's disk, as the backing volume of DRBD is.
     pub has_padding: bool,
-    /// Whether everything is read and sent.
+    /// Whether to read and send all data, instead of only the changes.
     pub full: bool,
-    /// Tells the marks of this repository on a disk from those of others.
+    /// Distinguishes this repository's checkpoints on a disk from those of other repositories.
     pub series: u32,
-    /// Those of the cluster's other repositories. Marks of any further series are removed.
+    /// The series of the cluster's other repositories. Checkpoints of unknown series are removed.
     pub other_series: Vec<u32>,
 }
 
-/// How the disks are kept from changing during a backup.
+/// How a backup gets a consistent view of the disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum BackupSource {
-    /// No guest runs.
+    /// The guest is stopped, so the disks are read directly.
     Disks,
-    /// They are snapshots.
+    /// The backup reads snapshots.
     Snapshots,
-    /// The hypervisor keeps what the guest overwrites.
+    /// The hypervisor preserves the data that the guest overwrites (fleecing).
     Guest(HypervisorKind),
-    /// The guest runs, and the storage sets marks, which are snapshots that stay.
+    /// The guest runs, and the storage creates checkpoints, which are persistent snapshots.
     Marks(HypervisorKind),
 }
 
 impl BackupSource {
-    /// What the guest was doing, unless its file systems were frozen.
+    /// The guest's state during the backup, assuming that its file systems were not frozen.
     #[must_use]
     pub fn capture(self) -> Capture {
         if self == Self::Disks { Capture::Stopped } else { Capture::Running }
@@ -126,7 +128,7 @@ impl BackupSource {
 }
 
 impl NodeBackup {
-    /// The instance whose disks it reads or writes.
+    /// The instance whose disks the call reads or writes.
     #[must_use]
     pub fn instance(&self) -> Option<InstanceUuid> {
         match &self.action {

@@ -1,5 +1,4 @@
-//! Calls that concern all disks of a guest at the same moment: snapshots, and copies of disks that
-//! are in use.
+//! Node calls for snapshots and live disk copies, which act on all disks of a guest at once.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +8,7 @@ use crate::names::InstanceName;
 use crate::params::HypervisorKind;
 use crate::units::Millis;
 
-/// Works on one snapshot of these disks. It can be repeated.
+/// Takes, reverts to or removes a snapshot of these disks. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceSnapshot {
@@ -20,22 +19,23 @@ pub struct InstanceSnapshot {
     pub action: SnapshotAction,
 }
 
-/// What happens to a snapshot.
+/// What an [`InstanceSnapshot`] does.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotAction {
-    /// It is taken, and replaces the remains of an earlier attempt. A running guest pauses briefly.
+    /// Takes the snapshot, replacing leftovers of an earlier attempt. A running guest pauses
+    /// briefly.
     Take,
-    /// Nothing changes. The call fails if a revert would.
+    /// Changes nothing, but fails if a revert would fail.
     Check,
-    /// The disks get its content, and keep their size. No guest may run.
+    /// Reverts the disks to the snapshot. They keep their size. The guest must be stopped.
     Revert { owner: InstanceName },
-    /// It is removed, and a guest that an interrupted [`Self::Take`] has left paused continues.
+    /// Removes the snapshot, and resumes a guest that an interrupted [`Self::Take`] left paused.
     Remove,
 }
 
-/// One stage of copying the disks of a running guest. It can be repeated.
+/// Runs one stage of copying the disks of a running guest. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceCopyDisks {
@@ -56,47 +56,47 @@ impl InstanceCopyDisks {
     }
 }
 
-/// How far a copy of disks in use is.
+/// A stage of a live disk copy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStage {
-    /// The copies are written until they are current, and follow the guest's writes from then on.
-    /// After `report_after` the call answers with the progress.
+    /// Copies until the copies are in sync, and mirrors the guest's writes from then on. Returns
+    /// the progress after `report_after`.
     Run {
         /// `None` if the copies are on the same node.
         to: Option<Receiver>,
         report_after: Millis,
     },
-    /// The copies are read back, and the call fails if they differ from their originals. The guest
-    /// may pause briefly. After `report_after` the call answers with the next `offset`.
+    /// Reads the copies back, and fails if they differ from the originals. The guest may pause
+    /// briefly. Returns the next `offset` after `report_after`.
     Verify {
         /// `None` if the copies are on the same node.
         to: Option<Receiver>,
         /// In the order of the copies.
         originals: Vec<Volume>,
-        /// How many bytes of all disks together are verified already.
+        /// The number of bytes that are already verified, summed over all disks.
         offset: u64,
         report_after: Millis,
     },
-    /// The guest pauses. The call fails unless the copies have all that it has written.
+    /// Pauses the guest. Fails unless the copies contain all of the guest's writes.
     Hold,
-    /// The guest continues on the copies. If it cannot, it is stopped.
+    /// Resumes the guest on the copies, or stops it if that fails.
     Switch,
-    /// The copying ends, and the guest continues on its disks.
+    /// Cancels the copy. The guest keeps running on its original disks.
     Abandon,
-    /// On the node that has accepted the guest: the copies are closed to the other node. The call
-    /// fails unless the guest's memory has arrived, too.
+    /// Runs on the target node, and revokes the source node's access to the copies. Fails unless
+    /// the guest's memory has arrived too.
     Arrive,
 }
 
-/// The node that has accepted a guest together with its disks.
+/// The target node of a migration that includes the disks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Receiver {
     pub node: NodeUuid,
-    /// Where its daemon listens, as `host:port`.
+    /// The address of the node's daemon, as `host:port`.
     pub address: String,
-    /// Of the guest that it has accepted.
+    /// The epoch of the incoming guest on that node.
     pub epoch: RunEpoch,
 }

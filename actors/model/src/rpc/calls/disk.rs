@@ -1,4 +1,4 @@
-//! Calls to disk actors.
+//! Node calls that disk actors handle.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,16 @@ use crate::ids::{DiskUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::units::{MiB, Millis};
 
-/// Makes the storage of a disk, of full size. Done again, it changes nothing.
+/// Creates the storage of a disk at its full size. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskCreate {
     pub disk: Volume,
-    /// The name of its instance. Storage that can label a disk shows it to the administrator.
+    /// The name of the instance. Backends that support labels show it to the administrator.
     pub owner: InstanceName,
 }
 
-/// What a storage has made of a [`DiskCreate`] or a [`DiskGrow`].
+/// The result of a [`DiskCreate`] or a [`DiskGrow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Allocation {
@@ -27,7 +27,7 @@ pub struct Allocation {
     pub reads_as_zeros: bool,
 }
 
-/// Removes the storage of a disk. Done again, it changes nothing.
+/// Removes the storage of a disk. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskRemove {
@@ -39,33 +39,31 @@ pub struct DiskRemove {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskWriteImage {
     pub disk: Volume,
-    /// Absolute path of the image on that node.
+    /// The absolute path of the image on the node, or a URL.
     pub image: String,
 }
 
-/// Overwrites a part of a disk with zeros and flushes it (D59).
+/// Overwrites a range of a disk with zeros and flushes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskWipe {
     pub disk: Volume,
-    /// Where the part begins.
     pub offset: MiB,
     pub size: MiB,
 }
 
-/// Gives the storage of a disk another name: so a volume that exists becomes a disk of an instance.
-/// Done again, it changes nothing.
+/// Renames the storage of a disk, for example to adopt an existing volume. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskRename {
-    /// The disk at its new place.
+    /// The disk at its new location.
     pub disk: Volume,
     pub from: DiskLocation,
-    /// The name of its instance, as in [`DiskCreate`]; none if it belongs to none any more.
+    /// The name of the instance, as in [`DiskCreate`]; `None` if the disk no longer belongs to one.
     pub owner: Option<InstanceName>,
 }
 
-/// Makes a disk as large as it says here. A disk that is large enough stays as it is.
+/// Grows a disk to the given size. A disk that is already large enough is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskGrow {
@@ -73,27 +71,26 @@ pub struct DiskGrow {
     pub disk: Volume,
 }
 
-/// Gives the replica of a mirrored disk on this node a role. Done again, it changes nothing.
+/// Sets the role of this node's replica of a mirrored disk. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskSetRole {
     pub disk: Volume,
     pub role: MirrorRole,
-    /// To be used here although the other replica may have what this one lacks, which is lost then.
+    /// Use this replica even if the other one may have newer data, which is then lost.
     pub force: bool,
 }
 
-/// Waits until the replica of a mirrored disk on this node has all that the other one has.
+/// Waits until this node's replica of a mirrored disk has caught up with the other replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskAwaitSync {
     pub disk: Volume,
-    /// Answer with the progress after this time, instead of waiting for the end.
+    /// Return the progress after this time, instead of waiting until the sync is complete.
     pub report_after: Option<Millis>,
 }
 
-/// Changes the replica of a mirrored disk on this node, but not its role. Done again, it changes
-/// nothing.
+/// Changes this node's replica of a mirrored disk, but not its role. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskChangeReplica {
@@ -101,48 +98,47 @@ pub struct DiskChangeReplica {
     pub change: ReplicaChange,
 }
 
-/// What happens to a replica.
+/// What a [`DiskChangeReplica`] does.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaChange {
-    /// It is started if it is not running, and connects to the other replica.
+    /// Starts the replica if necessary, and connects it to its peer.
     Connect,
-    /// The same, and the call fails unless its data are current. So it can be the source for a new
-    /// replica.
+    /// Like `Connect`, but fails unless the replica is up to date and can thus be the sync source
+    /// for a new replica.
     Verify,
-    /// Nothing changes, and the call fails at once unless it is connected. Only the replica that a
-    /// guest has written to knows whether all writes have arrived: the other one notices a failed
-    /// link seconds later.
+    /// Changes nothing, but fails immediately unless the replica is connected. Only the replica
+    /// that the guest wrote to knows whether all writes have arrived, because its peer notices a
+    /// failed link seconds later.
     Confirm,
-    /// It is started and, unless it is connected, records that it is behind. It is not used then
-    /// until it has caught up, or somebody accepts the loss.
+    /// Starts the replica and, unless it is connected, marks it as outdated. An outdated replica is
+    /// not used until it has caught up or an operator accepts the data loss.
     Outdate,
-    /// It gets new, empty storage, and copies everything from the other replica.
+    /// Gives the replica new, empty storage, and starts a full sync from its peer.
     Renew {
-        /// Tells the new storage from the old one when the call is repeated.
+        /// Distinguishes the new storage from the old storage when the call is repeated.
         mark: uuid::Uuid,
-        /// The name of its instance, as in [`DiskCreate`].
+        /// The name of the instance, as in [`DiskCreate`].
         owner: InstanceName,
-        /// Whether the old storage stays until [`ReplicaChange::DropOld`].
+        /// Whether to keep the old storage until [`ReplicaChange::DropOld`].
         keeps_old: bool,
     },
-    /// After a split brain, it gives up its own writes and copies from the other replica. It must
-    /// not be in use.
+    /// Resolves a split brain: discards the replica's own writes and syncs from its peer. The
+    /// replica must not be in use.
     Discard,
-    /// It lets go of storage that has failed, so that the storage can be removed.
+    /// Detaches failed backing storage, so that it can be removed.
     DetachStorage,
-    /// The storage that a renewal has kept is removed.
+    /// Removes the old storage that [`ReplicaChange::Renew`] kept.
     DropOld,
-    /// It is made of a disk that is not mirrored yet, with its data, as the source of the first
-    /// sync.
+    /// Turns an unmirrored disk into a replica. Its data is the source of the initial sync.
     Adopt { owner: InstanceName },
-    /// It stops being a replica, and its data stay as a disk that is not mirrored.
+    /// Turns the replica into an unmirrored disk with the same data.
     Release,
 }
 
-/// Makes a disk usable on this node and answers with its path, or takes it out of use, together
-/// with its replication. Done again, it changes nothing.
+/// Activates a disk on this node and returns its path, or deactivates the disk and its replication.
+/// Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskActivate {
@@ -150,15 +146,15 @@ pub struct DiskActivate {
     pub active: bool,
 }
 
-/// Ends when no other node can write to a disk on shared storage any more, as far as the storage
-/// can ensure that.
+/// Fences a disk on shared storage. Returns when no other node can write to the disk, as far as the
+/// storage can guarantee that.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskFence {
     pub disk: Volume,
 }
 
-/// Copies a disk of this node to the start of another one and flushes it.
+/// Copies a disk to the start of another disk on the same node, and flushes the destination.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskCopy {
@@ -167,8 +163,8 @@ pub struct DiskCopy {
     pub from: Volume,
 }
 
-/// Lets one other node read a disk of this node, or ends that. The node forgets it when its daemon
-/// restarts.
+/// Allows one other node to read a disk of this node; `to: None` revokes that. The permission does
+/// not survive a daemon restart.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskOffer {
@@ -176,8 +172,8 @@ pub struct DiskOffer {
     pub to: Option<NodeUuid>,
 }
 
-/// Copies a part of a disk that another node offers to the same place of a disk on this node,
-/// flushes it, and reads it back. Answers with the number of bytes that were sent.
+/// Copies a range of a disk that another node offers to the same offset of a local disk, flushes
+/// it, and reads it back. Returns the number of bytes that were transferred.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskFetch {
@@ -185,19 +181,19 @@ pub struct DiskFetch {
     pub disk: Volume,
     pub offset: MiB,
     pub size: MiB,
-    /// Whether the part reads as zeros already, so that holes need not be written.
+    /// Whether the range already reads as zeros, so that holes need not be written.
     pub is_blank: bool,
-    /// The disk that is offered.
+    /// The disk that the source node offers.
     pub from: DiskUuid,
     pub source: NodeUuid,
-    /// Where that node listens, as `host:port`.
+    /// The address of the source node, as `host:port`.
     pub source_address: String,
-    /// The level of deflate for the data on their way, from 1 to 9. With 0 they are sent as is.
+    /// The deflate level for the transfer, from 1 to 9, or 0 for no compression.
     pub compression: u8,
 }
 
 impl DiskWriteImage {
-    /// The instance whose actor downloads the image, so that it can be cut short.
+    /// If the image is downloaded: the instance whose actor does that, so that it can be canceled.
     pub(crate) fn downloads_for(&self) -> Option<crate::ids::InstanceUuid> {
         crate::config::images::is_download(&self.image).then_some(self.disk.instance)
     }

@@ -1,5 +1,7 @@
-//! The calls of exports and imports. The node with the disks moves the data; the node that keeps
-//! the export only admits it.
+//! Node calls for exports and imports.
+//!
+//! The node that has the disks drives the transfer. The node that stores the export only grants it
+//! access.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +20,7 @@ pub struct InstanceCapture {
     pub hypervisor: HypervisorKind,
     /// Each [`Volume::data_volume`] with its [`Volume::snapshot`].
     pub disks: Vec<(Volume, Volume)>,
-    /// False removes them.
+    /// `true` takes the snapshots, `false` removes them.
     pub take: bool,
 }
 
@@ -28,24 +30,25 @@ pub struct InstanceCapture {
 pub struct InstanceDump {
     pub disk: Volume,
     pub direction: DumpDirection,
-    /// The most that is read or written. The disk may be larger than recorded, and its snapshot
-    /// larger than the disk.
+    /// The maximum amount to read or write. The disk may be larger than its recorded size, and its
+    /// snapshot may be larger than the disk.
     pub size: crate::units::MiB,
-    /// What reads or writes the disk, which is one of its disks. `None` copies it as it is.
+    /// The OS script that reads or writes the disk, which must be among the script's disks. `None`
+    /// makes a raw copy.
     pub script: Option<Box<InstanceRunOsScript>>,
-    /// The node that keeps the export.
+    /// The node that stores the export.
     pub keeper: NodeUuid,
-    /// Where its daemon listens, as `host:port`.
+    /// The address of that node's daemon, as `host:port`.
     pub keeper_address: String,
-    /// If the dump comes from another cluster instead: its [handshake](crate::config::exports::HANDSHAKE).
+    /// The [handshake](crate::config::exports::HANDSHAKE), if the dump comes from another cluster.
     pub foreign: Option<PrivateParams>,
     /// The name of the file in the export.
     pub file: String,
-    /// A level of deflate for the way, or 0.
+    /// The deflate level for the transfer, or 0 for no compression.
     pub compression: u8,
 }
 
-/// Which way a dump goes.
+/// The direction of a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -58,28 +61,30 @@ pub enum DumpDirection {
     Import { is_blank: bool },
 }
 
-/// Changes the exports that a node keeps. Each action can be repeated.
+/// Changes the exports that a node stores. Each action is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeExport {
-    /// Begins an export that is not listed yet, and lets a node write its dumps.
+    /// Starts an export, which is not listed yet, and allows the node `from` to write its dumps.
     Begin { name: InstanceName, instance: InstanceUuid, from: NodeUuid },
-    /// Completes it. Only now it replaces the previous export.
+    /// Completes the export. Only now does it replace the previous export.
     Finish { name: InstanceName, instance: InstanceUuid, config: Box<ExportConfig> },
-    /// Removes what there is of an export that was not completed.
+    /// Removes the leftovers of an incomplete export.
     Abandon { name: InstanceName, instance: InstanceUuid },
     /// Lets a node read the dumps for a new instance, as long as the export has this stamp.
     Offer { path: String, stamp: u64, instance: InstanceUuid, to: NodeUuid },
-    /// Lets anybody who knows the secret read a stopped instance, until it is started.
+    /// Offers a stopped instance to other clusters. Anyone who knows the secret can read its disks
+    /// until it is started.
     OfferAbroad {
         instance: InstanceUuid,
         secret: PrivateParams,
         config: Box<ExportConfig>,
         disks: Vec<Volume>,
     },
-    /// Takes either offer back.
+    /// Withdraws either kind of offer.
     Withdraw { instance: InstanceUuid },
-    /// Removes an export, unless its `config.ini` has this `id`: nodes may share their directory.
+    /// Removes an export, unless the `id` in its `config.ini` equals `except`. The exception is
+    /// needed because nodes may share their export directory.
     Remove { name: InstanceName, except: Option<String> },
 }

@@ -1,4 +1,4 @@
-//! The call for a node's copies of the cluster's images.
+//! The node call that manages a node's copies of the cluster's images.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::config::images::{ImageContent, ImageSource};
 use crate::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use crate::units::{MiB, Millis};
 
-/// Makes, uses or removes the node's copy of an image. Each action can be repeated.
+/// Creates, uses or removes the node's copy of an image. Each action is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeImage {
@@ -16,36 +16,36 @@ pub struct NodeImage {
     pub action: ImageAction,
 }
 
-/// What is done with the copy.
+/// What a [`NodeImage`] does.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ImageAction {
-    /// Downloads what is not on the node. If that takes longer than `report_after`, it answers
-    /// [`ImageAnswer::Downloading`], and the same call, as another step, waits for the rest.
+    /// Downloads the image unless the source is on the node. After `report_after` the call returns
+    /// [`ImageAnswer::Downloading`]; repeating it as a new step waits for the rest.
     Download { source: ImageSource, report_after: Millis },
-    /// Downloads and converts an image for the next [`DiskWriteImage`](super::DiskWriteImage) of
-    /// the disk whose id the image has. That call removes it.
+    /// Downloads and converts an image for the next [`DiskWriteImage`](super::DiskWriteImage),
+    /// which removes it afterwards. The image's id is the id of the disk.
     Prefetch { url: String, instance: InstanceUuid, size_max: MiB },
     /// Verifies the image and converts it.
     Store { source: ImageSource },
-    /// Makes it of a disk that no guest uses.
+    /// Creates the image from a disk that no guest uses.
     Capture { disk: Box<Volume> },
-    /// Unless it is there, gets it from the first of these nodes whose copy is intact.
+    /// Fetches the image, if it is missing, from the first node in `from` whose copy is intact.
     Fetch {
         content: ImageContent,
-        /// With the addresses of their daemons, as `host:port`.
+        /// The nodes and the addresses of their daemons, as `host:port`.
         from: Vec<(NodeUuid, String)>,
-        /// Who needs it. Several instances may at the same time.
+        /// The instance that needs the image. Several instances may fetch it concurrently.
         instance: InstanceUuid,
     },
-    /// Copies it to the start of a disk that no guest uses.
+    /// Copies the image to the start of a disk that no guest uses.
     Write { disk: Box<Volume> },
-    /// Removes it, with all that other actions have left.
+    /// Removes the image and the leftovers of all other actions.
     Remove,
 }
 
-/// What became of a new image.
+/// The state of a new image.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -57,7 +57,7 @@ pub enum ImageAnswer {
 }
 
 impl NodeImage {
-    /// The instance whose actor makes a long copy, so that it can be cut short.
+    /// For long copies: the instance whose actor runs the copy, so that it can be canceled.
     pub(crate) fn copies_for(&self) -> Option<InstanceUuid> {
         match &self.action {
             ImageAction::Capture { disk } => Some(disk.instance),

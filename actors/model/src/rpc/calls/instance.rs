@@ -1,4 +1,4 @@
-//! Calls to instance actors.
+//! Node calls that instance actors handle.
 
 use std::collections::BTreeMap;
 
@@ -10,95 +10,92 @@ use crate::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use crate::params::{HvParams, HypervisorKind, KvmParams};
 use crate::units::{MiB, Millis};
 
-/// Starts a guest. If a guest of this epoch runs already, that is the result; if one of an older
-/// epoch runs, it is refused: a guest never runs twice.
+/// Starts a guest. Succeeds if a guest of this epoch is already running. Fails if a guest of an
+/// older epoch is running, because an instance must never run twice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceStart {
     pub spec: GuestSpec,
-    /// Leave it stopped at its first instruction.
+    /// Leave the guest paused before its first instruction.
     pub paused: bool,
 }
 
-/// Stops a guest: asks it, waits, then kills it. If it does not run, that is the result.
+/// Asks a guest to shut down, and kills it after the timeout. Succeeds if it is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceStop {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
-    /// How long to wait before killing it; 0 kills at once.
+    /// How long to wait before killing the guest; 0 kills it immediately.
     pub timeout: Millis,
-    /// Stop only the guest of this start. What takes back a start must not end a guest that kept it
-    /// from starting.
+    /// Stop the guest only if it has this epoch. The rollback of a failed start must not stop the
+    /// older guest that made the start fail.
     pub epoch: Option<RunEpoch>,
-    /// Its disks, which are given up once it does not run.
+    /// The disks to release once the guest has stopped.
     pub disks: Vec<Volume>,
 }
 
-/// Restarts a guest in place: its processor is reset, its process stays.
+/// Resets a guest in place, without restarting its process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceReboot {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
-    /// Names this reboot for ever. It is kept with the guest, so that one whose answer was lost is
-    /// known to have happened.
+    /// The unique id of this reboot. It is stored with the guest, so that the node can tell whether
+    /// the reboot happened if the response was lost.
     pub mark: Uuid,
 }
 
-/// Makes a guest that takes over the memory of one that runs on another node under the epoch
-/// before. It executes nothing until then.
+/// Prepares an incoming migration: starts a guest that waits for the memory of the guest that runs
+/// on another node under the previous epoch. It executes nothing until then.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceAccept {
     pub spec: GuestSpec,
-    /// The node where it runs. No other may send its memory.
+    /// The source node. No other node may send the memory.
     pub from: NodeUuid,
     /// Whether that node also sends the content of the disks.
     pub with_disks: bool,
 }
 
-/// Sends a running guest to the node that has accepted it. Afterwards it is stopped here, and the
-/// other node has its memory. Whether it executes there, only that node can tell.
+/// Migrates a running guest to the node that has accepted it. Afterwards the guest is paused here,
+/// and the target node has its memory. Only the target node can tell whether it is running there.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceMigrate {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
-    /// Of the guest that was accepted.
+    /// The epoch of the incoming guest on the target node.
     pub epoch: RunEpoch,
-    /// Whether it executes while its memory moves.
+    /// Whether the guest keeps running while its memory is transferred.
     pub live: bool,
-    /// Whether its disks are being copied there. The copies end while the guest is stopped for the
-    /// last part of its memory.
+    /// Whether the disks are being copied too. The copies complete while the guest is paused for
+    /// the last part of its memory.
     pub with_disks: bool,
-    /// The node that has accepted it.
     pub target: NodeUuid,
-    /// Where the daemon of that node listens, `host:port`.
+    /// The address of the target node's daemon, as `host:port`.
     pub target_address: String,
-    /// What the migration may cost.
     pub limits: MigrationLimits,
-    /// After this time the call returns even if the migration is still under way, and says how far
-    /// it is. The same call then continues to wait for it.
+    /// After this time the call returns the progress, even if the migration is still running.
+    /// Repeating the call continues to wait.
     pub report_after: Millis,
-    /// What this call does.
     pub stage: MigrationStage,
 }
 
-/// A part of a migration. Without post-copy there is only the first.
+/// A stage of a migration. Without post-copy there is only the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationStage {
-    /// Sends the memory while the guest can still stay.
+    /// Sends the memory (pre-copy). The guest can still stay on the source node.
     Send,
-    /// Stops the guest for good, and sends what it needs to begin on the other node.
+    /// Stops the guest for good, and sends the state that it needs to start on the target node.
     Switch,
-    /// Sends the rest of the memory while the guest runs there. Connects again if it must.
+    /// Sends the remaining memory while the guest runs on the target node. Reconnects if necessary.
     Rest,
 }
 
-/// A migration that is still under way. The same call, as another step, waits for the rest.
+/// The state of an unfinished migration. Repeating the call as a new step waits for the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Sending {
@@ -106,38 +103,38 @@ pub struct Sending {
     pub is_behind: bool,
 }
 
-/// What a migration may cost.
+/// The resource limits and optional features of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MigrationLimits {
-    /// How long the hypervisor may stop the guest for the last part of its memory.
+    /// How long the hypervisor may pause the guest for the last part of its memory.
     pub downtime: Millis,
-    /// How much it may send per second; 0 for no limit.
+    /// The maximum transfer rate per second; 0 means no limit.
     pub bandwidth: MiB,
-    /// Whether it may slow down a guest that writes faster than that.
+    /// Whether to throttle a guest that dirties memory faster than it is sent (`auto-converge`).
     pub throttles: bool,
-    /// Whether it may spend memory and CPU time to send only the changes of a page.
+    /// Whether to spend memory and CPU time to send only the changes of a page (`xbzrle`).
     pub sends_differences: bool,
-    /// Whether the guest may begin on the other node before all its memory is there.
+    /// Whether the guest may start on the target node before all of its memory has arrived.
     pub post_copy: bool,
 }
 
-/// Lets a guest execute after a migration: on the new node one that has arrived, on the old node
-/// one that has to stay. If it already executes, that is the result.
+/// Resumes a guest after a migration: on the target node if the guest has arrived, on the source
+/// node if it has to stay. Succeeds if the guest is already running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceResume {
     pub instance: InstanceUuid,
     pub hypervisor: HypervisorKind,
-    /// Only the guest of this start.
+    /// Resume the guest only if it has this epoch.
     pub epoch: RunEpoch,
-    /// After a switch to post-copy: the node that has the rest of its memory. That node may connect
-    /// again until the guest's next call.
+    /// After a switch to post-copy: the node that has the remaining memory. That node may reconnect
+    /// until the next call for this guest.
     pub rest_from: Option<NodeUuid>,
 }
 
 impl MigrationLimits {
-    /// What a hypervisor is set to.
+    /// The limits that `hvparams` configure. Hypervisors other than KVM use KVM's defaults.
     #[must_use]
     pub fn of(hvparams: &HvParams) -> Self {
         let defaults;
@@ -158,19 +155,17 @@ impl MigrationLimits {
     }
 }
 
-/// Tells a running guest how large a disk has become. If the guest does not run, there is nothing
-/// to tell: it sees the size when it starts.
+/// Notifies a running guest of a disk's new size. Does nothing for a stopped guest, which sees the
+/// size when it starts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceResizeDisk {
-    /// By what it runs.
     pub hypervisor: HypervisorKind,
     /// The disk, with its new size.
     pub disk: Volume,
 }
 
-/// Changes the devices of a running guest. Done again, it changes nothing. If the guest does not
-/// run, there is nothing to change.
+/// Changes the devices of a running guest. Idempotent. Does nothing if the guest is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceHotplug {
@@ -179,30 +174,28 @@ pub struct InstanceHotplug {
     pub change: Hotplug,
 }
 
-/// One change of a running guest. A removal ends when the guest has released the device.
+/// A change to a running guest. A removal is complete when the guest has released the device.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Hotplug {
-    /// The disk is attached to the node and given to the guest.
+    /// Attaches the disk to the node and adds it to the guest.
     AddDisk(Volume),
-    /// The disk is taken from the guest and detached.
+    /// Removes the disk from the guest and detaches it from the node.
     RemoveDisk(Volume),
-    /// The guest gets an interface.
     AddNic {
         /// With all parameters filled in.
         nic: Nic,
-        /// Its position among the instance's interfaces, from 0.
+        /// The index among the instance's NICs.
         index: usize,
-        /// The variables of its network, for network scripts.
+        /// The environment variables that describe the NIC's network, for network scripts.
         variables: BTreeMap<String, String>,
     },
-    /// The guest loses an interface.
     RemoveNic(NicUuid),
-    /// The guest gets virtual CPUs until it has this many.
+    /// Adds virtual CPUs up to this total.
     Vcpus(u32),
-    /// Its machine gets memory until it has this much.
+    /// Adds memory up to this total.
     Memory(MiB),
-    /// The guest gives up or takes back memory until it uses this much.
+    /// Sets the balloon so that the guest can use this much memory.
     Balloon(MiB),
 }

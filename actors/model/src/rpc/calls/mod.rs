@@ -1,9 +1,10 @@
-//! The node calls: effects on a node that a job can ask for.
+//! Node calls: the operations that a job can run on a node.
 //!
-//! Adding one: a struct in a noun file, one line in the table below, a handler with its `recover`
-//! in the node crate (the build fails without). A call is complete (the node keeps no
-//! configuration), absolute (never "one more"), and named by its
-//! [`StepId`](crate::jobs::steps::StepId), so that it can be sent again after any crash.
+//! To add a call, define its struct in the file for its subject, add a row to the table below, and
+//! write a handler with its `recover` in the node crate (the build fails without one). A call must
+//! be safe to resend after any crash. So it is self-contained (nodes store no configuration),
+//! states an absolute target (never "one more"), and is identified by its
+//! [`StepId`](crate::jobs::steps::StepId).
 
 mod backups;
 mod copies;
@@ -51,12 +52,12 @@ use crate::ids::{InstanceUuid, NodeUuid};
 use crate::oob::OobAnswer;
 use crate::rpc::progress::Progress;
 
-/// How long a call may take without making progress. The classes follow Ganeti's (appendix B).
+/// How long a call may take without making progress. The classes follow Ganeti's RPC timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TimeoutClass {
-    /// Looking something up.
+    /// Quick lookups.
     Urgent,
-    /// Usual work: a process is started, a file is made.
+    /// Ordinary work, such as starting a process or creating a file.
     Normal,
     /// Copying data. There is no limit for the total time: the master waits while the node is
     /// connected, and the node gives up when the work stalls.
@@ -64,8 +65,8 @@ pub enum TimeoutClass {
 }
 
 impl TimeoutClass {
-    /// The time. Lower than these and a busy machine fails jobs that would succeed; higher and a
-    /// job waits long for a node that will not answer.
+    /// The timeout. Shorter ones would fail jobs on a busy machine; longer ones would keep a job
+    /// waiting for a node that will never answer.
     #[must_use]
     pub fn duration(self) -> Duration {
         match self {
@@ -81,13 +82,13 @@ pub trait Answered: Sized {
     /// What the node answers.
     type Answer;
 
-    /// The call, if it is of this type.
+    /// Returns the parameters of `call`, if it is of this type.
     fn from_call(call: &NodeCall) -> Option<&Self>;
 
-    /// The outcome that carries `answer` to the master.
+    /// Wraps `answer` in the outcome that is sent to the master.
     fn outcome(answer: Self::Answer) -> CallOutcome;
 
-    /// The answer in an outcome of this call.
+    /// Extracts the answer from an outcome of this call.
     fn answer(outcome: &CallOutcome) -> Option<&Self::Answer>;
 }
 
@@ -110,19 +111,19 @@ macro_rules! node_calls {
             /// The wire names, in the order of the table.
             pub const ALL: &'static [&'static str] = &[$($wire),*];
 
-            /// Its wire name.
+            /// The name of the call on the wire, such as `disk.create`.
             #[must_use]
             pub fn wire_name(&self) -> &'static str {
                 match self { $(Self::$name(_) => $wire,)* }
             }
 
-            /// The class of its timeout.
+            /// The timeout class of the call.
             #[must_use]
             pub fn class(&self) -> TimeoutClass {
                 match self { $(Self::$name(_) => TimeoutClass::$class,)* }
             }
 
-            /// How long it may take without making progress.
+            /// How long the call may take without making progress.
             #[must_use]
             pub fn timeout(&self) -> Duration {
                 self.class().duration() + match self {
@@ -131,7 +132,7 @@ macro_rules! node_calls {
                 }
             }
 
-            /// Which actor of the node it is for.
+            /// The actor on the node that handles the call.
             #[must_use]
             pub fn target(&self) -> CallTarget {
                 use CallTarget::{Instance, Node};
@@ -139,8 +140,8 @@ macro_rules! node_calls {
             }
         }
 
-        /// The parameters of a [`NodeCall`], for a place that expects a trait object which the
-        /// parameters of every call implement.
+        /// Evaluates to the parameter struct of a [`NodeCall`]. Use it where the result is coerced
+        /// to a trait object that all parameter structs implement.
         #[macro_export]
         macro_rules! call_parameters {
             ($any:expr) => {
@@ -171,26 +172,26 @@ macro_rules! node_calls {
 }
 
 node_calls! {
-    /// Makes the storage of a disk.
+    /// Creates the storage of a disk.
     DiskCreate = "disk.create", Long, |call| disk(&call.disk) => Allocation(Allocation);
     /// Removes the storage of a disk.
     DiskRemove = "disk.remove", Normal, |call| disk(&call.disk);
     /// Copies an image onto a disk.
     DiskWriteImage = "disk.write-image", Long,
         |call| call.downloads_for().map_or(disk(&call.disk), CallTarget::Instance);
-    /// Overwrites a part of a disk.
+    /// Overwrites a range of a disk with zeros.
     DiskWipe = "disk.wipe", Long, |call| disk(&call.disk);
-    /// Makes a disk larger.
+    /// Grows a disk.
     DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => Allocation(Allocation);
-    /// Gives the storage of a disk another name.
+    /// Renames the storage of a disk.
     DiskRename = "disk.rename", Normal, |call| disk(&call.disk);
-    /// Gives the replica of a mirrored disk a role.
+    /// Sets the role of a replica of a mirrored disk.
     DiskSetRole = "disk.set-role", Normal, |call| disk(&call.disk);
-    /// Waits until the replicas of a mirrored disk are the same.
+    /// Waits until the replicas of a mirrored disk are in sync.
     DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk) => Unfinished(u64);
     /// Connects, checks or rebuilds the replica of a mirrored disk.
     DiskChangeReplica = "disk.change-replica", Normal, |call| disk(&call.disk);
-    /// Makes a disk usable on its node without a guest, or takes it out of use.
+    /// Activates a disk on its node without a guest, or deactivates it.
     DiskActivate = "disk.activate", Normal, |call| disk(&call.disk) => Device(String);
     /// Keeps other nodes from writing to a shared disk.
     DiskFence = "disk.fence", Normal, |call| disk(&call.disk);
@@ -198,7 +199,7 @@ node_calls! {
     DiskCopy = "disk.copy", Long, |call| disk(&call.disk);
     /// Lets another node read a disk.
     DiskOffer = "disk.offer", Normal, |call| disk(&call.disk);
-    /// Copies a part of a disk of another node onto a disk.
+    /// Copies a range of another node's disk onto a local disk.
     DiskFetch = "disk.fetch", Long, |call| disk(&call.disk) => Copied(u64);
     /// Starts a guest.
     InstanceStart = "instance.start", Normal, |call| Instance(call.spec.instance);
@@ -206,16 +207,16 @@ node_calls! {
     InstanceStop = "instance.stop", Normal + timeout, |call| Instance(call.instance);
     /// Restarts a guest.
     InstanceReboot = "instance.reboot", Normal, |call| Instance(call.instance);
-    /// Makes a guest that takes over one of another node.
+    /// Prepares an incoming migration.
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
-    /// Sends a running guest to another node.
+    /// Migrates a running guest to another node.
     InstanceMigrate = "instance.migrate", Long + report_after, |call| Instance(call.instance)
         => Sending(Sending);
     /// Tells a running guest the new size of a disk.
     InstanceResizeDisk = "instance.resize-disk", Normal, |call| Instance(call.disk.instance);
     /// Adds a device to a running guest, or removes one.
     InstanceHotplug = "instance.hotplug", Normal, |call| Instance(call.instance);
-    /// Lets a guest execute after a migration.
+    /// Resumes a guest after a migration.
     InstanceResume = "instance.resume", Normal, |call| Instance(call.instance)
         => LacksMemory(bool);
     /// Takes a snapshot of the disks of an instance, reverts to it, or removes it.
@@ -232,32 +233,32 @@ node_calls! {
     InstanceCapture = "instance.capture", Long, |call| Instance(call.instance);
     /// Exports or imports a disk.
     InstanceDump = "instance.dump", Long, |call| Instance(call.disk.instance);
-    /// Changes the exports that the node keeps.
+    /// Changes the exports that the node stores.
     NodeExport = "node.export", Long, |_| Node;
-    /// Makes, uses or removes the node's copy of an image.
+    /// Creates, uses or removes the node's copy of an image.
     NodeImage = "node.image", Long, |call| call.target() => Image(ImageAnswer);
-    /// Works on a repository of backups.
+    /// Operates on a backup repository.
     NodeBackup = "node.backup", Long, |call| call.instance().map_or(Node, Instance)
         => Unfinished(u64);
-    /// Waits.
+    /// Sleeps.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
-    /// The node leaves the cluster: forgets its identity and stops.
+    /// Makes the node leave the cluster: it deletes its identity and stops.
     NodeLeave = "node.leave", Normal, |_| Node;
-    /// The node believes these authorities.
+    /// Sets the certificate authorities that the node trusts.
     NodeTrust = "node.trust", Normal, |_| Node;
-    /// The node gets itself a new key and certificate.
+    /// Renews the node's key and certificate.
     NodeRenewCertificate = "node.renew-certificate", Normal, |_| Node;
-    /// The out-of-band helper is asked about another machine.
+    /// Runs the out-of-band helper for another node.
     NodeOob = "node.oob", Urgent + timeout, |_| Node => Oob(OobAnswer);
-    /// Runs scripts of operators.
+    /// Runs hook scripts.
     NodeRunHooks = "node.run-hooks", Urgent + time, |_| Node => Denials(Vec<HookFailure>);
     /// Runs one of the node's restricted commands.
     NodeRunRestricted = "node.run-restricted", Urgent + timeout, |_| Node => Ran(Ran);
     /// Resets the node's machine.
     NodePowerCycle = "node.power-cycle", Urgent, |_| Node;
-    /// Brings the log up to date on the node's replicas.
+    /// Records the current state of the node's replicas in the Raft log.
     NodeReportReplicas = "node.report-replicas", Normal, |_| Node;
-    /// Lets LVM put new data on a device, or not.
+    /// Sets whether LVM may allocate space on a physical volume.
     StorageModify = "storage.modify", Normal, |_| Node;
     /// Removes missing devices from a volume group.
     StorageRepair = "storage.repair", Normal, |_| Node;
@@ -267,7 +268,7 @@ fn disk(volume: &Volume) -> CallTarget {
     CallTarget::Disk(volume.instance, volume.index)
 }
 
-/// The actor that a call is for.
+/// The actor that handles a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CallTarget {
     /// The node's own actor.
@@ -301,7 +302,7 @@ pub(crate) fn path(text: &str) -> ActorPath {
 }
 
 impl CallTarget {
-    /// Its path.
+    /// The path of the actor on `node`.
     #[must_use]
     pub fn path(self, node: NodeUuid) -> ActorPath {
         match self {
@@ -312,18 +313,18 @@ impl CallTarget {
     }
 }
 
-/// What a call that was done has to say.
+/// The result of a successful call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CallOutcome {
     /// Lines for the job's log, such as `emulated: /dev/kvm is not usable`.
     pub notes: Vec<String>,
-    /// What people should look at, for the job's log.
+    /// Warnings for the job's log.
     pub warnings: Vec<String>,
-    /// How far the work has come of which this call was a part, for the job's log.
+    /// The progress of the operation that this call is a part of, for the job's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Box<Progress>>,
-    /// What the rest of the job depends on.
+    /// The data that the rest of the job depends on.
     pub answer: Option<CallAnswer>,
 }
 
@@ -333,11 +334,11 @@ pub struct CallOutcome {
 pub enum CallAnswer {
     /// A disk that was created or has grown.
     Allocation(Allocation),
-    /// Whether somebody cut the delay short.
+    /// Whether the delay was interrupted.
     Interrupted(bool),
-    /// How many bytes of a part of a disk came from another node; the rest were zeros.
+    /// The number of bytes that were fetched from another node. The rest of the range was zeros.
     Copied(u64),
-    /// What the guest was doing when a snapshot was taken.
+    /// The guest's state when a snapshot was taken.
     Captured(Capture),
     /// The path of a disk that was activated.
     Device(String),
@@ -345,44 +346,44 @@ pub enum CallAnswer {
     Sending(Sending),
     /// After a switch to post-copy: whether the guest still needs its old node.
     LacksMemory(bool),
-    /// A copy or a sync is still under way, and has reached this [`Progress::done`]. The same
-    /// call, as another step, waits for the rest.
+    /// A copy or a sync is still running, and has reached this [`Progress::done`]. Repeating the
+    /// call as a new step waits for the rest.
     Unfinished(u64),
-    /// What became of a new image.
+    /// The state of a new image.
     Image(ImageAnswer),
-    /// What the out-of-band helper has said.
+    /// The output of the out-of-band helper.
     Oob(OobAnswer),
-    /// Scripts that do not allow what is to be done.
+    /// The hook scripts that failed, and thereby veto the operation.
     Denials(Vec<HookFailure>),
-    /// How a program ended.
+    /// The exit status and output of a program.
     Ran(Ran),
 }
 
 impl CallOutcome {
-    /// Done as it was meant, with these lines for the job's log.
+    /// A successful outcome with these lines for the job's log.
     #[must_use]
     pub fn with_notes(notes: Vec<String>) -> Self {
         Self { notes, ..Self::default() }
     }
 
-    /// Adds a report of progress.
+    /// Adds a progress report.
     #[must_use]
     pub fn with_progress(self, progress: impl Into<Option<Progress>>) -> Self {
         Self { progress: progress.into().map(Box::new), ..self }
     }
 }
 
-/// What the world says of an intent whose result was not recorded.
+/// The result of checking the actual state for an intent whose result was not recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recovery {
-    /// The effect is there.
+    /// The call took effect.
     Done(CallOutcome),
-    /// The effect is not there, nor half of it.
+    /// The call had no effect, not even a partial one.
     NotStarted,
-    /// It is over, and failed.
+    /// The call ran and failed.
     Failed(Fault),
-    /// Nobody can say.
+    /// The node cannot tell, for this reason.
     Unknown(String),
 }
 

@@ -1,85 +1,85 @@
-//! Calls to node actors.
+//! Node calls that the node actor handles.
 
 use serde::{Deserialize, Serialize};
 
 use crate::units::{Millis, Timestamp};
 
-/// Waits.
+/// Sleeps, for `gnt-debug delay`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeDelay {
     pub duration: Millis,
-    /// By what it can be cut short.
+    /// The socket through which the delay can be interrupted.
     pub socket: Option<DelaySocket>,
 }
 
-/// A socket at which a delay waits.
+/// A socket through which a delay can be interrupted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DelaySocket {
-    /// Where it is, absolute.
+    /// An absolute path.
     pub path: String,
-    /// Whether another delay waits at it after this one.
+    /// Whether to keep the socket for a subsequent delay.
     pub keep: bool,
 }
 
-/// The node leaves the cluster: it forgets its identity and its daemon stops.
+/// Makes the node leave the cluster: it deletes its identity, and its daemon stops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeLeave {}
 
-/// The node believes exactly these authorities from now on.
+/// Replaces the set of certificate authorities that the node trusts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeTrust {
-    /// Their certificates, PEM.
+    /// The CA certificates, in PEM format.
     pub bundle: String,
 }
 
-/// The node makes a key, has it certified by the cluster, and uses both from now on; so with the
-/// operator's and the reader's certificates, where it keeps these.
+/// Makes the node generate a new key, have the cluster sign it, and switch to the new certificate.
+/// The node also renews the operator's and the reader's certificates, if it stores them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeRenewCertificate {
-    /// Fingerprint of the authority that must have signed.
+    /// The fingerprint of the CA that must sign the new certificate.
     pub authority: String,
-    /// A certificate made earlier is not it.
+    /// A certificate that was issued before this time does not count as renewed.
     pub issued_from: Timestamp,
 }
 
 impl NodeDelay {
-    /// A delay that nothing cuts short.
+    /// A delay that cannot be interrupted.
     #[must_use]
     pub fn of(duration: Millis) -> Self {
         Self { duration, socket: None }
     }
 }
 
-/// Runs a program from the node's directory of restricted commands (X202), at most once.
+/// Runs a program from the node's directory of restricted commands, at most once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeRunRestricted {
-    /// The name of its file.
+    /// The file name of the program.
     pub command: String,
-    /// After this time it is killed.
+    /// The program is killed after this time.
     pub timeout: Millis,
 }
 
-/// How a program on a node ended.
+/// The exit status and output of a program on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Ran {
-    /// As in a shell: its exit code, or 128 plus the number of the signal that ended it.
+    /// As in a shell: the exit code, or 128 plus the number of the signal that killed the program.
     pub status: u8,
     /// Standard output and standard error, in the order in which they were written.
     pub output: String,
 }
 
-/// Resets the machine a moment after the answer, without shutting anything down (H143). This call
-/// is not journalled, so it also works on a node whose disk has failed.
+/// Resets the machine shortly after answering, without shutting anything down. This call is not
+/// journalled, so it works even on a node whose disk has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodePowerCycle {
-    /// The boot that is to end. If the machine has booted since, nothing happens.
+    /// The id of the boot to end. If the machine has rebooted since, nothing happens.
     pub boot: uuid::Uuid,
 }

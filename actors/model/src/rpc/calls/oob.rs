@@ -1,5 +1,4 @@
-//! The call to the out-of-band helper. The machine that it is about is another one than the node
-//! that runs it.
+//! The node call that runs the out-of-band helper.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,16 +6,16 @@ use crate::names::NodeName;
 use crate::oob::OobAction;
 use crate::units::Millis;
 
-/// Asks the helper (X201). Sent to the master, where the site has it.
+/// Runs the out-of-band helper for another node. The call goes to the master node, where the helper
+/// is installed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeOob {
-    /// The program, absolute.
+    /// The absolute path of the helper.
     pub program: String,
-    /// What it is asked.
     pub action: OobAction,
-    /// Of which machine, by the name of its node.
+    /// The node that the action applies to.
     pub about: NodeName,
-    /// How long it may take; then it is killed.
+    /// The helper is killed after this time.
     pub timeout: Millis,
 }

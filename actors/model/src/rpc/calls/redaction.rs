@@ -1,11 +1,11 @@
-//! Calls as views get them: without secrets.
+//! Removal of secrets from node calls before they are displayed or stored.
 
 use super::{BackupAction, Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
 use crate::config::{DiskLocation, Volume};
 use crate::params::{PrivateParams, SecretParams};
 
 impl NodeCall {
-    /// Without the secrets of replication, and the values of hidden parameters.
+    /// Returns a copy without replication secrets and without the values of hidden parameters.
     #[must_use]
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
@@ -17,8 +17,8 @@ impl NodeCall {
         shown
     }
 
-    /// Takes out the values that must not be written anywhere. The master sends them with each
-    /// repetition of the call. What a guest needs to start without a master stays.
+    /// Redacts the values that must never be stored. The master resends them whenever it repeats
+    /// the call. Values that a guest needs to start without a master are kept.
     pub fn forget_secrets(&mut self) {
         self.visit_transient_private(|private| *private = private.redacted());
         if let Some(secret) = self.secret_mut() {
@@ -32,7 +32,7 @@ impl NodeCall {
         }
     }
 
-    /// The secret parameters of its OS script.
+    /// The secret parameters of the call's OS script.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
         self.script().map(|call| &mut call.secret)
     }
@@ -43,7 +43,7 @@ impl NodeCall {
         self.visit_transient_private(visit);
     }
 
-    /// Those that the node needs only during the call.
+    /// Visits the private parameters that the node needs only during the call.
     fn visit_transient_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
         if let Some(script) = self.script() {
             visit(&mut script.private);
@@ -69,7 +69,7 @@ impl NodeCall {
         }
     }
 
-    /// Those that the metadata service tells a guest for as long as it runs.
+    /// The private parameters that the metadata service serves for as long as the guest runs.
     fn metadata_private(&mut self) -> Option<&mut PrivateParams> {
         match self {
             Self::InstanceStart(super::InstanceStart { spec, .. })
@@ -89,9 +89,9 @@ impl NodeCall {
         }
     }
 
-    /// Where the disks are that it names.
+    /// The locations of all disks that the call refers to.
     pub fn locations(&mut self) -> Vec<&mut DiskLocation> {
-        // Without a wildcard, so that a new call cannot be forgotten.
+        // No wildcard arm, so that a new call cannot be forgotten.
         let volumes: Vec<&mut Volume> = match self {
             Self::DiskRename(call) => return vec![&mut call.disk.location, &mut call.from],
             Self::DiskCopy(call) => vec![&mut call.disk, &mut call.from],

@@ -1,17 +1,16 @@
-//! Calls on the storage of a node, not on one disk.
+//! Node calls that concern a node's storage as a whole.
 
 use serde::{Deserialize, Serialize};
 
-/// Lets LVM put new data on a device, or not (row S158). Done again, it changes nothing.
+/// Sets whether LVM may allocate space on a physical volume. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StorageModify {
     pub name: String,
-    /// Whether new data may be there.
     pub allocatable: bool,
 }
 
-/// Removes missing devices from a volume group (row S157). Done again, it changes nothing.
+/// Removes missing devices from a volume group. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StorageRepair {
@@ -21,7 +20,8 @@ pub struct StorageRepair {
     pub remove_volumes: bool,
 }
 
-/// Makes a node tell the log now what it sees of its replicas, and follow the fencing policy.
+/// Makes a node record the current state of its replicas in the Raft log, and apply the fencing
+/// policy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeReportReplicas {}
