@@ -33,14 +33,14 @@ pub fn value(cell: Cell, kind: FieldKind) -> Value {
 /// `{"fields": [{name, title, kind, doc}]}`.
 #[must_use]
 pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
-    let all = fields.iter().map(|field| {
+    let definitions = fields.iter().map(|field| {
         let mut definition = json!(field);
         if unknown_fields.contains(&field.name) {
             definition["kind"] = json!("unknown");
         }
         definition
     });
-    json!({ "fields": Value::from_iter(all) })
+    json!({ "fields": Value::from_iter(definitions) })
 }
 
 /// Like [`fields`], plus `data`: for each row, a pair of status and value for each field.
@@ -73,17 +73,18 @@ pub fn backend(params: &BackendParams) -> Value {
 /// The 55 keys of `QueryClusterInfo`. The architecture and versions describe this program.
 #[must_use]
 pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
-    let set = &cluster.settings;
+    let config = &cluster.settings;
     let hypervisor =
         |kind: &HypervisorKind| (kind.as_str(), parameters(cluster.hvparams.values(*kind)));
-    let disks = DISK_PARAMETERS.iter().map(|(name, _)| (*name, set.diskparams.filled_json(name)));
+    let disks =
+        DISK_PARAMETERS.iter().map(|(name, _)| (*name, config.diskparams.filled_json(name)));
     let collectors = |value: fn(crate::config::Collector) -> Value| {
-        Value::from_iter(COLLECTORS.map(|name| (name, value(set.collector(name)))))
+        Value::from_iter(COLLECTORS.map(|name| (name, value(config.collector(name)))))
     };
     let version = env!("CARGO_PKG_VERSION");
     let nic = &cluster.nicparams;
-    let of_address = if master.address.starts_with('[') { 6 } else { 4 };
-    let all = [
+    let master_ip_version = if master.address.starts_with('[') { 6 } else { 4 };
+    let entries = [
         ("software_version", json!(version)),
         ("protocol_version", json!(VERSION)),
         ("config_version", json!(VERSION)),
@@ -96,15 +97,15 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("default_hypervisor", json!(cluster.enabled_hypervisors.first())),
         ("enabled_hypervisors", json!(cluster.enabled_hypervisors)),
         ("hvparams", cluster.enabled_hypervisors.iter().map(hypervisor).collect()),
-        ("os_hvp", json!(set.os.hvparams_tree())),
+        ("os_hvp", json!(config.os.hvparams_tree())),
         ("beparams", json!({ "default": backend(&cluster.beparams) })),
-        ("osparams", json!(set.os.parameters)),
+        ("osparams", json!(config.os.parameters)),
         ("ipolicy", cluster.policy.in_ganeti()),
         (
             "nicparams",
             json!({ "default": { "mode": nic.mode, "link": nic.link, "vlan": nic.vlan } }),
         ),
-        ("ndparams", set.ndparams.filled().to_json()),
+        ("ndparams", config.ndparams.filled().to_json()),
         ("diskparams", disks.collect()),
         ("candidate_pool_size", json!(cluster.candidate_pool_size)),
         ("max_running_jobs", json!(cluster.max_running_jobs)),
@@ -116,37 +117,40 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("mtime", seconds(cluster.mtime)),
         ("uuid", json!(cluster.uuid)),
         ("tags", json!(cluster.tags)),
-        ("primary_ip_version", json!(set.primary_ip_version.unwrap_or(of_address))),
+        ("primary_ip_version", json!(config.primary_ip_version.unwrap_or(master_ip_version))),
         ("enabled_disk_templates", templates_in_ganeti(&cluster.enabled_disk_templates)),
-        ("enabled_data_collectors", collectors(|it| json!(it.active))),
-        ("data_collector_interval", collectors(|it| json!(u64::from(it.interval_s) * 1_000_000))),
+        ("enabled_data_collectors", collectors(|collector| json!(collector.active))),
+        (
+            "data_collector_interval",
+            collectors(|collector| json!(u64::from(collector.interval_s) * 1_000_000)),
+        ),
     ];
-    all.into_iter().chain(settings(cluster)).collect()
+    entries.into_iter().chain(settings(cluster)).collect()
 }
 
-fn settings(Cluster { settings: set, .. }: &Cluster) -> [(&'static str, Value); 22] {
-    let network = set.communication_network.as_ref().map_or("", |it| it.as_str());
-    let whole_address = if set.master_ip.is_some_and(|ip| ip.is_ipv6()) { 128 } else { 32 };
+fn settings(Cluster { settings: config, .. }: &Cluster) -> [(&'static str, Value); 22] {
+    let network = config.communication_network.as_ref().map_or("", |name| name.as_str());
+    let host_prefix_len = if config.master_ip.is_some_and(|ip| ip.is_ipv6()) { 128 } else { 32 };
     [
-        ("master_netdev", json!(set.master_netdev)),
-        ("master_netmask", json!(set.master_netmask.unwrap_or(whole_address))),
-        ("use_external_mip_script", json!(set.use_external_mip_script)),
-        ("volume_group_name", json!(set.vg_name)),
-        ("drbd_usermode_helper", json!(set.drbd_helper)),
-        ("gluster_storage_dir", json!(set.gluster_storage_dir)),
-        ("maintain_node_health", json!(set.maintain_node_health)),
-        ("uid_pool", json!(set.uid_pool)),
-        ("default_iallocator", json!(set.default_iallocator)),
-        ("default_iallocator_params", json!(set.default_iallocator_params)),
-        ("reserved_lvs", json!(set.reserved_lvs)),
-        ("prealloc_wipe_disks", json!(set.prealloc_wipe_disks)),
-        ("hidden_os", json!(set.os.hidden)),
-        ("blacklisted_os", json!(set.os.blacklisted)),
-        ("install_image", json!(set.install_image)),
+        ("master_netdev", json!(config.master_netdev)),
+        ("master_netmask", json!(config.master_netmask.unwrap_or(host_prefix_len))),
+        ("use_external_mip_script", json!(config.use_external_mip_script)),
+        ("volume_group_name", json!(config.vg_name)),
+        ("drbd_usermode_helper", json!(config.drbd_helper)),
+        ("gluster_storage_dir", json!(config.gluster_storage_dir)),
+        ("maintain_node_health", json!(config.maintain_node_health)),
+        ("uid_pool", json!(config.uid_pool)),
+        ("default_iallocator", json!(config.default_iallocator)),
+        ("default_iallocator_params", json!(config.default_iallocator_params)),
+        ("reserved_lvs", json!(config.reserved_lvs)),
+        ("prealloc_wipe_disks", json!(config.prealloc_wipe_disks)),
+        ("hidden_os", json!(config.os.hidden)),
+        ("blacklisted_os", json!(config.os.blacklisted)),
+        ("install_image", json!(config.install_image)),
         ("instance_communication_network", json!(network)),
-        ("zeroing_image", json!(set.zeroing_image)),
-        ("compression_tools", json!(set.compression_tools)),
-        ("enabled_user_shutdown", json!(set.user_shutdown)),
+        ("zeroing_image", json!(config.zeroing_image)),
+        ("compression_tools", json!(config.compression_tools)),
+        ("enabled_user_shutdown", json!(config.user_shutdown)),
         // Nodes use certificates.
         ("modify_ssh_setup", json!(false)),
         ("ssh_key_type", Value::Null),

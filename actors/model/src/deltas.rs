@@ -131,13 +131,7 @@ pub enum ConfigDelta {
     Replicas { disk: DiskUuid, update: crate::config::replicas::ReplicaUpdate },
     /// Tags are added and removed. Adding an existing tag or removing a missing one changes
     /// nothing. Refused if there would be too many.
-    Tags {
-        object: Tagged,
-        /// These are there afterwards.
-        add: Vec<String>,
-        /// These are not.
-        remove: Vec<String>,
-    },
+    Tags { object: Tagged, add: Vec<String>, remove: Vec<String> },
     /// An instance changes.
     InstanceChange {
         instance: InstanceUuid,
@@ -172,7 +166,9 @@ impl ConfigDelta {
             }
             Self::JobsSubmit(jobs) => {
                 let mut jobs = jobs.clone();
-                jobs.iter_mut().flat_map(|job| &mut job.ops).for_each(|op| op.op.redact());
+                for request in jobs.iter_mut().flat_map(|job| &mut job.ops) {
+                    request.op.redact();
+                }
                 Self::JobsSubmit(jobs)
             }
             other => other.clone(),
@@ -266,8 +262,8 @@ impl Hardware {
 
 impl InstanceChange {
     fn redacted(&self) -> Self {
-        let mut shown = self.clone();
-        let disks = match &mut shown {
+        let mut redacted = self.clone();
+        let disks = match &mut redacted {
             Self::Os { osparams_private, .. } => {
                 *osparams_private = osparams_private.redacted();
                 &mut [][..]
@@ -282,7 +278,9 @@ impl InstanceChange {
             | Self::DiskDamage { .. }
             | Self::DiskSize { .. } => &mut [],
         };
-        disks.iter_mut().for_each(|disk| disk.location.redact());
-        shown
+        for disk in disks {
+            disk.location.redact();
+        }
+        redacted
     }
 }

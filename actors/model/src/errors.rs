@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_is_never_called_retryable() {
+    fn an_unknown_outcome_is_not_retryable() {
         let fault = Fault::from_ask(&AskError::Unknown("connection lost".into()));
         assert!(!fault.retryable);
     }

@@ -140,18 +140,18 @@ number_ids! {
 const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
 
 /// Replaces each UUID in `line` with the name that `lookup` returns for it, if any.
-pub fn with_names(line: &str, name: impl Fn(Uuid) -> Option<String>) -> String {
+pub fn with_names(line: &str, lookup: impl Fn(Uuid) -> Option<String>) -> String {
     let mut named = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(hyphen) = rest.find('-') {
         // The first group of an id has eight digits.
         let begin = hyphen.saturating_sub(8);
         let id = rest.get(begin..begin + ID_CHARS).and_then(|text| text.parse().ok());
-        let (kept, end) = match id.and_then(&name) {
+        let (piece, end) = match id.and_then(&lookup) {
             Some(name) => (rest[..begin].to_owned() + &name, begin + ID_CHARS),
             None => (rest[..=hyphen].to_owned(), hyphen + 1),
         };
-        named.push_str(&kept);
+        named.push_str(&piece);
         rest = &rest[end..];
     }
     named.push_str(rest);

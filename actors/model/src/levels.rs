@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_it_back_is_named_with_what_it_knows() {
+    fn a_blocking_member_is_shown_with_its_supported_levels() {
         let node = NodeUuid(uuid::Uuid::from_u128(7));
         let knows = Some(Levels { lowest: 1, newest: 4 });
         let name = Some(NodeName::new("node2").expect("valid"));

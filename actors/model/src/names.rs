@@ -47,25 +47,25 @@ pub struct NameError {
 
 fn check(what: &'static str, text: &str) -> Result<String, NameError> {
     let name = text.to_ascii_lowercase();
-    let refuse = |reason| Err(NameError { what, name: text.chars().take(80).collect(), reason });
+    let invalid = |reason| Err(NameError { what, name: text.chars().take(80).collect(), reason });
     if name.is_empty() {
-        return refuse("empty");
+        return invalid("empty");
     }
     if name.len() > NAME_BYTES_MAX {
-        return refuse("longer than 253 bytes");
+        return invalid("longer than 253 bytes");
     }
     for label in name.split('.') {
         if label.is_empty() || label.len() > LABEL_BYTES_MAX {
-            return refuse("each part between dots must have 1 to 63 characters");
+            return invalid("each part between dots must have 1 to 63 characters");
         }
         if label.starts_with('-') || label.ends_with('-') {
-            return refuse("no part may start or end with a hyphen");
+            return invalid("no part may start or end with a hyphen");
         }
         if !label
             .bytes()
             .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_".contains(&b))
         {
-            return refuse("only letters, digits, '-', '_' and '.' are allowed");
+            return invalid("only letters, digits, '-', '_' and '.' are allowed");
         }
     }
     Ok(name)
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_dns_hold() {
+    fn dns_length_limits_are_enforced() {
         assert!(NodeName::new(&"a".repeat(63)).is_ok());
         assert!(NodeName::new(&"a".repeat(64)).is_err());
         assert!(NodeName::new(&"ab.".repeat(90)).is_err());

@@ -123,12 +123,12 @@ impl OobAnswer {
     /// # Errors
     /// An [`OobAnswerError`] if the output does not fit the action. The helper may have changed the
     /// power state nevertheless.
-    pub fn read(action: OobAction, written: &str) -> Result<Option<Self>, OobAnswerError> {
-        let written = written.trim();
-        if written.len() > OOB_ANSWER_BYTES_MAX {
-            return Err(OobAnswerError::TooLong(written.len()));
+    pub fn read(action: OobAction, stdout: &str) -> Result<Option<Self>, OobAnswerError> {
+        let stdout = stdout.trim();
+        if stdout.len() > OOB_ANSWER_BYTES_MAX {
+            return Err(OobAnswerError::TooLong(stdout.len()));
         }
-        let value: Value = match written {
+        let value: Value = match stdout {
             "" => Value::Null,
             text => serde_json::from_str(text).map_err(OobAnswerError::NoJson)?,
         };
@@ -148,19 +148,15 @@ impl OobAnswer {
             OobAction::Health => {
                 let items = serde_json::from_value::<Vec<(String, Value)>>(value.clone());
                 let items = items.map_err(|_| unexpected("a list of [item, status]"))?;
-                items
-                    .into_iter()
-                    .map(health_item)
-                    .collect::<Result<_, _>>()
-                    .map(Self::Health)
-                    .map(Some)
+                let items = items.into_iter().map(|(item, status)| health_item(item, &status));
+                Ok(Some(Self::Health(items.collect::<Result<_, _>>()?)))
             }
         }
     }
 }
 
-fn health_item((item, status): (String, Value)) -> Result<(String, HealthStatus), OobAnswerError> {
-    let known = HealthStatus::ALL.into_iter().find(|known| status == known.as_str());
+fn health_item(item: String, status: &Value) -> Result<(String, HealthStatus), OobAnswerError> {
+    let known = HealthStatus::ALL.into_iter().find(|known| *status == known.as_str());
     match known {
         Some(known) => Ok((item, known)),
         None => Err(OobAnswerError::Status { item, status: status.to_string() }),
@@ -171,36 +167,36 @@ fn health_item((item, status): (String, Value)) -> Result<(String, HealthStatus)
 mod tests {
     use super::*;
 
-    fn refused(action: OobAction, written: &str) -> String {
-        OobAnswer::read(action, written).expect_err("it means nothing").to_string()
+    fn refused(action: OobAction, stdout: &str) -> String {
+        OobAnswer::read(action, stdout).expect_err("invalid answer").to_string()
     }
 
     // covers: X201 T69
     #[test]
-    fn an_answer_is_read_as_its_action_wants_it() {
-        let read = |action, written| OobAnswer::read(action, written).expect("it has a meaning");
-        for silent in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
-            assert_eq!(read(silent, ""), None);
-            assert_eq!(read(silent, "\n"), None);
+    fn answers_are_parsed_according_to_the_action() {
+        let read = |action, stdout| OobAnswer::read(action, stdout).expect("valid answer");
+        for action in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
+            assert_eq!(read(action, ""), None);
+            assert_eq!(read(action, "\n"), None);
         }
         let off = read(OobAction::PowerStatus, "{\"powered\": false}\n");
         assert_eq!(off, Some(OobAnswer::Powered(false)));
-        let written = r#"[["temp", "OK"], ["disk0", "CRITICAL"]]"#;
-        let health = read(OobAction::Health, written).expect("some");
+        let stdout = r#"[["temp", "OK"], ["disk0", "CRITICAL"]]"#;
+        let health = read(OobAction::Health, stdout).expect("some");
         let node = "node1".parse().expect("valid");
         let report = crate::opcodes::OobReport {
             node,
             outcome: crate::opcodes::OobOutcome::Done(Some(health)),
         };
-        assert_eq!(serde_json::json!(report)[1][1].to_string(), written.replace(", ", ","));
+        assert_eq!(serde_json::json!(report)[1][1].to_string(), stdout.replace(", ", ","));
     }
 
     // covers: X201 T69
     #[test]
-    fn what_is_not_asked_for_is_no_answer() {
+    fn unexpected_answers_are_rejected() {
         let data = "{\"powered\": true}";
-        for silent in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
-            assert!(refused(silent, data).contains("must return nothing"));
+        for action in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
+            assert!(refused(action, data).contains("must return nothing"));
         }
         for empty in ["", "null", "{}", "{\"powered\": \"off\"}", "[]"] {
             assert!(refused(OobAction::PowerStatus, empty).contains("{\"powered\": true}"));

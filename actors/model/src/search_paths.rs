@@ -37,8 +37,8 @@ const PROGRAM_BYTES_MAX: usize = 255;
 /// ignored, because the backup copies of editors and package managers contain a dot or a tilde.
 #[must_use]
 pub fn is_program_name(name: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    (1..=PROGRAM_BYTES_MAX).contains(&name.len()) && name.bytes().all(plain)
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    (1..=PROGRAM_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// The daemon's default state directory. A daemon with a different one is a test setup, or one of

@@ -46,7 +46,7 @@ pub fn check_tag(tag: &str) -> Result<(), TagError> {
     if length > TAG_BYTES_MAX {
         return Err(TagError::TooLong { start: tag.chars().take(20).collect(), length });
     }
-    if !tag.bytes().all(|b| b.is_ascii_alphanumeric() || PUNCTUATION.contains(&b)) {
+    if !tag.bytes().all(|byte| byte.is_ascii_alphanumeric() || PUNCTUATION.contains(&byte)) {
         return Err(TagError::Characters(tag.to_owned()));
     }
     Ok(())
@@ -121,10 +121,10 @@ pub fn changed_tags(
 ) -> Result<Vec<String>, TagError> {
     let mut changed = sorted_tags(&[tags, add].concat());
     changed.retain(|tag| !remove.contains(tag));
-    match changed.len() {
-        n_tags if n_tags > TAGS_MAX => Err(TagError::TooMany(n_tags)),
-        _ => Ok(changed),
+    if changed.len() > TAGS_MAX {
+        return Err(TagError::TooMany(changed.len()));
     }
+    Ok(changed)
 }
 
 #[cfg(test)]
@@ -133,7 +133,7 @@ mod tests {
 
     // covers: S198
     #[test]
-    fn what_may_be_a_tag() {
+    fn tags_are_checked_for_length_and_characters() {
         let longest = "x".repeat(TAG_BYTES_MAX);
         for good in ["a", "owner:user2", "a.b+c*d/e:f@g-h_i", "1", longest.as_str()] {
             assert_eq!(check_tag(good), Ok(()), "{good}");
@@ -145,23 +145,27 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_sorted_and_each_is_there_once() {
-        let texts = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect::<Vec<_>>();
+    fn tags_are_sorted_and_deduplicated() {
+        let texts =
+            |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let changed = changed_tags(&texts(&["b"]), &texts(&["c", "a", "a", "b"]), &texts(&["c"]));
         assert_eq!(changed, Ok(texts(&["a", "b"])));
     }
 
     // covers: S198
     #[test]
-    fn there_are_at_most_so_many() {
+    fn the_number_of_tags_is_limited() {
         let many: Vec<String> = (0..TAGS_MAX).map(|n| format!("t{n}")).collect();
-        assert_eq!(changed_tags(&many, &["t0".to_owned()], &[]).map(|t| t.len()), Ok(TAGS_MAX));
+        assert_eq!(
+            changed_tags(&many, &["t0".to_owned()], &[]).map(|tags| tags.len()),
+            Ok(TAGS_MAX)
+        );
         let one_more = changed_tags(&many, &["x".to_owned()], &[]);
         assert_eq!(one_more, Err(TagError::TooMany(TAGS_MAX + 1)));
     }
 
     #[test]
-    fn an_object_is_said_as_ganeti_says_it() {
+    fn tag_objects_are_serialized_as_in_ganeti() {
         let object = TagObject::Instance(InstanceName::new("web1").expect("valid"));
         let json = serde_json::to_value(&object).expect("encodes");
         assert_eq!(json, serde_json::json!({"kind": "instance", "name": "web1"}));

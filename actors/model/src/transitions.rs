@@ -97,8 +97,8 @@ pub struct GuestPast {
 impl GuestPast {
     /// Returns the history `previous` with `last` added. The oldest transition may be dropped.
     #[must_use]
-    pub fn after(former: Option<&Self>, last: Transition) -> Self {
-        let earlier = former.into_iter().flat_map(|past| past.all());
+    pub fn after(previous: Option<&Self>, last: Transition) -> Self {
+        let earlier = previous.into_iter().flat_map(|history| history.all());
         Self { last, earlier: earlier.take(EARLIER_MAX).copied().collect() }
     }
 

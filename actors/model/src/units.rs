@@ -73,8 +73,8 @@ impl From<Millis> for Seconds {
 impl std::fmt::Display for Seconds {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text = format!("{}.{:03}", self.0.seconds(), self.0.0 % 1_000);
-        let short = text.trim_end_matches('0');
-        f.pad(if short.ends_with('.') { &text[..=short.len()] } else { short })
+        let trimmed = text.trim_end_matches('0');
+        f.pad(if trimmed.ends_with('.') { &text[..=trimmed.len()] } else { trimmed })
     }
 }
 
@@ -140,8 +140,8 @@ impl Timestamp {
     /// Whether `duration` has elapsed since this timestamp. Also true if the timestamp is more than
     /// [`CLOCK_SLACK`] in the future: a wrong clock recorded it, so its real age is unknown.
     #[must_use]
-    pub fn has_passed(self, time: Millis, now: Self) -> bool {
-        let is_over = self.0.saturating_add(time.0.saturating_mul(1000)) <= now.0;
+    pub fn has_passed(self, duration: Millis, now: Self) -> bool {
+        let is_over = self.0.saturating_add(duration.0.saturating_mul(1000)) <= now.0;
         is_over || self.0 > now.0.saturating_add(CLOCK_SLACK.0 * 1000)
     }
 
@@ -157,13 +157,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_that_is_far_ahead_was_noted_by_a_wrong_clock_and_has_passed() {
+    fn a_timestamp_far_in_the_future_counts_as_elapsed() {
         let hour = Millis(3_600_000);
         let minute = Millis(60_000);
         let now = Timestamp(1_000_000_000_000);
-        let at = |millis: u64| Timestamp(now.0 - millis * 1000);
-        assert!(at(hour.0).has_passed(hour, now));
-        assert!(!at(minute.0).has_passed(hour, now));
+        let ago = |millis: u64| Timestamp(now.0 - millis * 1000);
+        assert!(ago(hour.0).has_passed(hour, now));
+        assert!(!ago(minute.0).has_passed(hour, now));
         let ahead = |time: Millis| Timestamp(now.0 + time.0 * 1000);
         assert!(!ahead(minute).has_passed(hour, now), "clocks differ a little");
         assert!(ahead(hour).has_passed(hour, now));

@@ -174,7 +174,7 @@ impl AddressRange {
 
     /// The addresses in ascending order.
     pub fn addresses(self) -> impl Iterator<Item = Address> {
-        let next = move |at: &Address| at.offset(1).filter(|next| *next <= self.last);
+        let next = move |current: &Address| current.offset(1).filter(|next| *next <= self.last);
         std::iter::successors(Some(self.first), next)
     }
 }
@@ -194,8 +194,8 @@ impl AddressSet {
 
     #[must_use]
     pub fn contains(&self, address: Address) -> bool {
-        let at = self.0.partition_point(|range| range.last < address);
-        self.0.get(at).is_some_and(|range| range.covers(address))
+        let index = self.0.partition_point(|range| range.last < address);
+        self.0.get(index).is_some_and(|range| range.covers(address))
     }
 
     /// The number of addresses, capped at `u64::MAX`.
@@ -227,12 +227,12 @@ impl AddressSet {
     pub fn remove(&mut self, range: AddressRange) {
         let start = self.0.partition_point(|old| old.last < range.first);
         let end = self.0.partition_point(|old| old.first <= range.last);
-        let hit = &self.0[start..end];
-        let below = hit
+        let overlapping = &self.0[start..end];
+        let below = overlapping
             .first()
             .filter(|old| old.first < range.first)
             .and_then(|old| Some(AddressRange { first: old.first, last: range.first.offset(-1)? }));
-        let above = hit
+        let above = overlapping
             .last()
             .filter(|old| old.last > range.last)
             .and_then(|old| Some(AddressRange { first: range.last.offset(1)?, last: old.last }));
@@ -242,7 +242,9 @@ impl AddressSet {
 
 impl<R: Into<AddressRange>> Extend<R> for AddressSet {
     fn extend<I: IntoIterator<Item = R>>(&mut self, ranges: I) {
-        ranges.into_iter().for_each(|range| self.insert(range));
+        for range in ranges {
+            self.insert(range);
+        }
     }
 }
 
@@ -257,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subnet_with_host_bits_is_refused_with_the_right_one() {
+    fn a_subnet_with_host_bits_is_rejected_with_a_suggestion() {
         let error = "192.0.2.7/24".parse::<Subnet>().expect_err("host bits").to_string();
         assert!(error.ends_with("did you mean 192.0.2.0/24?"), "{error}");
     }
@@ -296,19 +298,20 @@ mod tests {
             changes in prop::collection::vec((any::<bool>(), range()), 0..20),
         ) {
             let mut set = AddressSet::default();
-            let mut plain = BTreeSet::new();
+            let mut expected = BTreeSet::new();
             for (inserts, range) in changes {
                 if inserts {
                     set.insert(range);
-                    plain.extend(range.addresses());
+                    expected.extend(range.addresses());
                 } else {
                     set.remove(range);
-                    plain.retain(|address| !range.covers(*address));
+                    expected.retain(|address| !range.covers(*address));
                 }
-                prop_assert!(set.addresses().eq(plain.iter().copied()));
+                prop_assert!(set.addresses().eq(expected.iter().copied()));
                 prop_assert!(range.addresses().all(|address| set.contains(address) == inserts));
-                let touch = |pair: &[AddressRange]| pair[0].last.offset(1) == Some(pair[1].first);
-                prop_assert!(!set.ranges().windows(2).any(touch));
+                let are_adjacent =
+                    |pair: &[AddressRange]| pair[0].last.offset(1) == Some(pair[1].first);
+                prop_assert!(!set.ranges().windows(2).any(are_adjacent));
             }
         }
     }

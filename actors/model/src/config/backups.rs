@@ -155,7 +155,7 @@ impl<'a> Place<'a> {
     /// [`InvalidPlace`] if the text is neither an absolute path nor the URL of a bucket.
     pub fn parse(text: &'a str) -> Result<Self, InvalidPlace> {
         let is_plain = |part: &str| {
-            let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
             !part.trim_matches('.').is_empty() && part.chars().all(is_allowed)
         };
         let s3 = || {
@@ -167,8 +167,10 @@ impl<'a> Place<'a> {
             (is_plain(&host.replace([':', '[', ']'], "")) && path.split('/').all(is_plain))
                 .then_some(Self::S3(S3Place { endpoint, bucket, prefix }))
         };
-        let found = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
-        found.filter(|_| text.len() <= 512 && !text.contains(char::is_control)).ok_or(InvalidPlace)
+        let location = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
+        location
+            .filter(|_| text.len() <= 512 && !text.contains(char::is_control))
+            .ok_or(InvalidPlace)
     }
 }
 
@@ -199,20 +201,20 @@ fn month_of(day: u64) -> u64 {
 
 impl Retention {
     /// Returns the backups of one instance that at least one rule keeps.
-    pub fn kept(self, all: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
-        let all: BTreeSet<_> = all.collect();
+    pub fn kept(self, backups: impl Iterator<Item = BackupId>) -> BTreeSet<BackupId> {
+        let backups: BTreeSet<_> = backups.collect();
         if self == Self::default() {
-            return all;
+            return backups;
         }
         type Rule = (u32, fn(u64) -> u64);
         let rules: [Rule; 4] = [
-            (self.last, |at| at),
-            (self.daily, |at| at / DAY_US),
-            (self.weekly, |at| (at / DAY_US + 3) / 7),
-            (self.monthly, |at| month_of(at / DAY_US)),
+            (self.last, |time_us| time_us),
+            (self.daily, |time_us| time_us / DAY_US),
+            (self.weekly, |time_us| (time_us / DAY_US + 3) / 7),
+            (self.monthly, |time_us| month_of(time_us / DAY_US)),
         ];
         let by_rule = |(count, period): Rule| {
-            let mut latest: Vec<_> = all.iter().rev().copied().collect();
+            let mut latest: Vec<_> = backups.iter().rev().copied().collect();
             latest.dedup_by_key(|id| period(id.0));
             latest.into_iter().take(count as usize)
         };
@@ -299,7 +301,8 @@ mod tests {
 
     #[test]
     fn each_rule_keeps_the_latest_backup_of_its_periods() {
-        let all = || (2 * (MARCH - 40)..2 * (MARCH + 4)).map(|half| BackupId(half * DAY_US / 2));
+        let backups =
+            || (2 * (MARCH - 40)..2 * (MARCH + 4)).map(|half_day| BackupId(half_day * DAY_US / 2));
         let none = Retention::default();
         for (keep, days) in [
             (Retention { last: 3, ..none }, vec![2, 3, 3]),
@@ -308,15 +311,19 @@ mod tests {
             (Retention { monthly: 9, last: 1, ..none }, vec![-30, -1, 3]),
         ] {
             let day = |id: BackupId| (id.0 / DAY_US) as i64 - MARCH as i64;
-            assert_eq!(keep.kept(all()).into_iter().map(day).collect::<Vec<_>>(), days, "{keep:?}");
+            assert_eq!(
+                keep.kept(backups()).into_iter().map(day).collect::<Vec<_>>(),
+                days,
+                "{keep:?}"
+            );
         }
-        assert_eq!(none.kept(all()).len(), all().count());
+        assert_eq!(none.kept(backups()).len(), backups().count());
     }
 
     #[test]
-    fn places_are_paths_or_buckets_without_credentials() {
-        let place = S3Place { endpoint: "http://[::1]:80", bucket: "b", prefix: "c/d" };
-        assert_eq!(Place::parse("s3:http://[::1]:80/b/c/d/"), Ok(Place::S3(place)));
+    fn a_location_is_a_path_or_a_bucket_without_credentials() {
+        let location = S3Place { endpoint: "http://[::1]:80", bucket: "b", prefix: "c/d" };
+        assert_eq!(Place::parse("s3:http://[::1]:80/b/c/d/"), Ok(Place::S3(location)));
         for bad in ["x", "s3:b", "s3:https://h", "s3:https://u:p@h/b", "s3:https://h/b/../c"] {
             assert!(Place::parse(bad).is_err(), "{bad}");
         }

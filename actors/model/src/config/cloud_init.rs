@@ -55,7 +55,8 @@ fn is_user(name: &str) -> bool {
 
 /// Options may precede the key type. A key starts with the length of its type name, hence `AAAA`.
 fn is_public_key(line: &str) -> bool {
-    let is_type = |word: &str| ["ssh-", "ecdsa-", "sk-"].iter().any(|it| word.starts_with(it));
+    let is_type =
+        |word: &str| ["ssh-", "ecdsa-", "sk-"].iter().any(|prefix| word.starts_with(prefix));
     let mut pairs = line.split_whitespace().zip(line.split_whitespace().skip(1));
     pairs.any(|(kind, key)| is_type(kind) && key.starts_with("AAAA"))
 }
@@ -66,44 +67,50 @@ impl CloudInit {
     ///
     /// # Errors
     /// A [`CloudInitError`] for the first parameter that is unknown or invalid.
-    pub fn from_parameters(all: &BTreeMap<String, String>) -> Result<Option<Self>, CloudInitError> {
-        let mut read = Self::default();
-        let mut is_on = true;
-        for (name, value) in all {
+    pub fn from_parameters(
+        params: &BTreeMap<String, String>,
+    ) -> Result<Option<Self>, CloudInitError> {
+        let mut config = Self::default();
+        let mut is_enabled = true;
+        for (name, value) in params {
             let bad = |accepted| CloudInitError::BadValue(name.clone(), accepted);
             match name.as_str() {
                 _ if value.len() > CLOUD_INIT_BYTES_MAX => return Err(bad("at most 64 KiB long")),
-                "cloud-init" if matches!(value.as_str(), "yes" | "no") => is_on = value == "yes",
+                "cloud-init" if matches!(value.as_str(), "yes" | "no") => {
+                    is_enabled = value == "yes";
+                }
                 "cloud-init" => return Err(bad("yes or no")),
-                "user" if is_user(value) => read.user = Some(value.clone()),
+                "user" if is_user(value) => config.user = Some(value.clone()),
                 "user" => return Err(bad("the name of an account, such as admin")),
                 "dns" => {
-                    let all =
+                    let servers =
                         value.split_whitespace().map(str::parse).collect::<Result<Vec<_>, _>>();
-                    let all = all.ok().filter(|all| all.len() <= NAME_SERVERS_MAX);
-                    read.dns =
-                        all.ok_or_else(|| bad("up to three IP addresses, separated by spaces"))?;
+                    let servers = servers.ok().filter(|servers| servers.len() <= NAME_SERVERS_MAX);
+                    config.dns = servers
+                        .ok_or_else(|| bad("up to three IP addresses, separated by spaces"))?;
                 }
                 SSH_KEYS => {
                     let lines = value.lines().map(str::trim);
                     let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-                    read.ssh_keys = keys.map(str::to_owned).collect();
-                    if !read.ssh_keys.iter().all(|key| is_public_key(key)) {
+                    config.ssh_keys = keys.map(str::to_owned).collect();
+                    if !config.ssh_keys.iter().all(|key| is_public_key(key)) {
                         return Err(bad("public keys as in authorized_keys, one per line"));
                     }
                 }
                 // cloud-init ignores user data whose first line does not declare its format.
                 USER_DATA
                     if value.is_empty()
-                        || ["#", "Content-Type:"].iter().any(|it| value.starts_with(it)) =>
+                        || ["#", "Content-Type:"]
+                            .iter()
+                            .any(|prefix| value.starts_with(prefix)) =>
                 {
-                    read.user_data.clone_from(value);
+                    config.user_data.clone_from(value);
                 }
                 USER_DATA => return Err(bad("a text that begins with #cloud-config or #!")),
                 _ => return Err(CloudInitError::Unknown(name.clone())),
             }
         }
-        Ok(is_on.then_some(read))
+        Ok(is_enabled.then_some(config))
     }
 }
 
@@ -123,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cloud_init_would_ignore_is_refused_by_name() {
+    fn values_that_cloud_init_would_ignore_are_rejected() {
         let long = "#".repeat(CLOUD_INIT_BYTES_MAX + 1);
         for (name, value) in [
             (USER_DATA, long.as_str()),

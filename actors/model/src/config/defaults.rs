@@ -26,19 +26,19 @@ impl<'a> Defaults<'a> {
 
     /// The effective parameters of a node with these overrides.
     #[must_use]
-    pub fn node_parameters(self, own: &NodeOverrides) -> NodeParams {
-        let of_cluster = &self.cluster.settings.ndparams;
+    pub fn node_parameters(self, overrides: &NodeOverrides) -> NodeParams {
+        let cluster_level = &self.cluster.settings.ndparams;
         match self.group {
-            Some(group) => own.over(&group.settings.ndparams).over(of_cluster).filled(),
-            None => own.over(of_cluster).filled(),
+            Some(group) => overrides.over(&group.settings.ndparams).over(cluster_level).filled(),
+            None => overrides.over(cluster_level).filled(),
         }
     }
 
     /// The out-of-band program of a node with these overrides. `!` disables an inherited one.
     #[must_use]
-    pub fn oob_program(self, own: &'a NodeOverrides) -> Option<&'a str> {
-        let of_group = self.group.map(|group| &group.settings.ndparams);
-        let levels = [Some(own), of_group, Some(&self.cluster.settings.ndparams)];
+    pub fn oob_program(self, overrides: &'a NodeOverrides) -> Option<&'a str> {
+        let group_level = self.group.map(|group| &group.settings.ndparams);
+        let levels = [Some(overrides), group_level, Some(&self.cluster.settings.ndparams)];
         let program = levels.into_iter().flatten().find_map(|level| level.oob_program.as_deref());
         program.filter(|program| !["", "!"].contains(program))
     }
@@ -46,10 +46,10 @@ impl<'a> Defaults<'a> {
     /// The disk parameters that the group or the cluster sets.
     #[must_use]
     pub fn disk_overrides(self) -> DiskOverrides {
-        let of_cluster = &self.cluster.settings.diskparams;
+        let cluster_level = &self.cluster.settings.diskparams;
         match self.group {
-            Some(group) => group.settings.diskparams.over(of_cluster),
-            None => of_cluster.clone(),
+            Some(group) => group.settings.diskparams.over(cluster_level),
+            None => cluster_level.clone(),
         }
     }
 
@@ -118,9 +118,9 @@ mod tests {
             plain(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
         group.settings.ndparams = plain(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
         let own = plain(&[("ssh_port", "3")]);
-        let all =
+        let params =
             Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
-        let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| all[name].clone());
+        let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| params[name].clone());
         assert_eq!(values, [json!(3), json!(2.5), json!(true), json!("switch1")]);
     }
 

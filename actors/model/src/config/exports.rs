@@ -98,28 +98,28 @@ impl ExportConfig {
     pub fn parse(text: &str) -> Result<Self, ConfigSyntaxError> {
         let mut sections: BTreeMap<String, Section> = BTreeMap::new();
         let mut section = None;
-        let mut last = None;
+        let mut last_key = None;
         for (number, line) in (1..).zip(text.split('\n')) {
             let line = if section.is_some_and(is_verbatim) { line } else { line.trim_end() };
-            let own = section.and_then(|name| sections.get_mut(name));
+            let entries = section.and_then(|name| sections.get_mut(name));
             let unescaped = |value: &str| value.replace("%%", "%");
             let header = line.trim_end().strip_prefix('[');
             let pair = line.split_once('=');
-            match (own, last.zip(line.strip_prefix('\t')), pair) {
-                (Some(own), Some((key, more)), _) => {
-                    let value = own.entry(String::from(key)).or_default();
-                    value.extend(["\n", &unescaped(more)]);
+            match (entries, last_key.zip(line.strip_prefix('\t')), pair) {
+                (Some(entries), Some((key, continuation)), _) => {
+                    let value = entries.entry(String::from(key)).or_default();
+                    value.extend(["\n", &unescaped(continuation)]);
                 }
                 _ if line.trim().is_empty() || line.starts_with(['#', ';']) => {}
-                _ if let Some(name) = header.and_then(|it| it.strip_suffix(']')) => {
+                _ if let Some(name) = header.and_then(|rest| rest.strip_suffix(']')) => {
                     sections.entry(name.to_owned()).or_default();
                     section = Some(name);
-                    last = None;
+                    last_key = None;
                 }
-                (Some(own), _, Some((key, value))) => {
-                    last = Some(key.trim());
+                (Some(entries), _, Some((key, value))) => {
+                    last_key = Some(key.trim());
                     let value = unescaped(value.strip_prefix(' ').unwrap_or(value));
-                    own.insert(key.trim().to_owned(), value);
+                    entries.insert(key.trim().to_owned(), value);
                 }
                 _ => return Err(ConfigSyntaxError { line: number }),
             }
@@ -150,7 +150,7 @@ impl ExportConfig {
     #[must_use]
     pub fn get(&self, section: &str, key: &str) -> Option<&str> {
         let value = self.sections.get(section)?.get(key)?.as_str();
-        Some(value).filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case("none"))
+        Some(value).filter(|value| !value.is_empty() && !value.eq_ignore_ascii_case("none"))
     }
 
     /// The keys and values of a section; empty if the section is missing.
@@ -160,8 +160,8 @@ impl ExportConfig {
 
     /// The `*_dump` keys with their file names.
     pub fn dumps(&self) -> impl Iterator<Item = (&String, &String)> {
-        let all = self.section("instance").filter(|(key, _)| key.ends_with("_dump"));
-        all.take(crate::config::DISKS_MAX as usize)
+        let dumps = self.section("instance").filter(|(key, _)| key.ends_with("_dump"));
+        dumps.take(crate::config::DISKS_MAX as usize)
     }
 
     /// Sets a value, and creates its section if necessary.
@@ -176,7 +176,7 @@ mod tests {
 
     // covers: X204
     #[test]
-    fn values_survive_the_file() {
+    fn values_survive_a_round_trip() {
         let lines = [" blanks ", "a\n# b\n\n\tc\n"];
         for value in lines.into_iter().chain([
             "",
@@ -202,7 +202,7 @@ mod fuzz {
     fn any_text_is_read_or_refused() {
         const PIECES: [&str; 10] = ["[", "]", "\n", "\t", " ", "=", ":", "#", "%", "ä"];
         bolero::check!().for_each(|bytes: &[u8]| {
-            let text: String = bytes.iter().map(|it| PIECES[usize::from(*it) % 10]).collect();
+            let text: String = bytes.iter().map(|byte| PIECES[usize::from(*byte) % 10]).collect();
             let _either = super::ExportConfig::parse(&text);
         });
     }

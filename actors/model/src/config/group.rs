@@ -120,13 +120,13 @@ pub struct GroupPolicyChange {
 impl GroupPolicyChange {
     /// Applies this change to the group's current overrides.
     #[must_use]
-    pub fn over(self, own: PolicyChange) -> PolicyChange {
+    pub fn over(self, current: PolicyChange) -> PolicyChange {
         PolicyChange {
-            minmax: self.minmax.map_or(own.minmax, OrDefault::own),
-            std: own.std,
-            disk_templates: self.disk_templates.map_or(own.disk_templates, OrDefault::own),
-            vcpu_ratio: self.vcpu_ratio.map_or(own.vcpu_ratio, OrDefault::own),
-            spindle_ratio: self.spindle_ratio.map_or(own.spindle_ratio, OrDefault::own),
+            minmax: self.minmax.map_or(current.minmax, OrDefault::own),
+            std: current.std,
+            disk_templates: self.disk_templates.map_or(current.disk_templates, OrDefault::own),
+            vcpu_ratio: self.vcpu_ratio.map_or(current.vcpu_ratio, OrDefault::own),
+            spindle_ratio: self.spindle_ratio.map_or(current.spindle_ratio, OrDefault::own),
         }
     }
 }

@@ -84,8 +84,8 @@ pub struct ImageSource {
 
 /// Whether a location is a URL and not a local path.
 #[must_use]
-pub fn is_download(place: &str) -> bool {
-    ["https://", "http://", "ftp://"].iter().any(|scheme| place.starts_with(scheme))
+pub fn is_download(location: &str) -> bool {
+    ["https://", "http://", "ftp://"].iter().any(|scheme| location.starts_with(scheme))
 }
 
 /// Why the path or URL of an image is invalid. Each message completes the sentence "it must be".
@@ -105,18 +105,18 @@ pub enum ImagePlaceError {
 ///
 /// # Errors
 /// An [`ImagePlaceError`] if it is neither, or cannot be stored and shown safely.
-pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
-    if place.len() > PLACE_BYTES_MAX {
+pub fn check_place(location: &str) -> Result<(), ImagePlaceError> {
+    if location.len() > PLACE_BYTES_MAX {
         return Err(ImagePlaceError::TooLong);
     }
-    if place.contains(char::is_control) {
+    if location.contains(char::is_control) {
         return Err(ImagePlaceError::ControlCharacter);
     }
     // Reject `@` anywhere: a password can contain slashes, and curl accepts `https:///`.
-    if is_download(place) && place.contains('@') {
+    if is_download(location) && location.contains('@') {
         return Err(ImagePlaceError::Password);
     }
-    if !is_download(place) && !place.starts_with('/') {
+    if !is_download(location) && !location.starts_with('/') {
         return Err(ImagePlaceError::NotAbsolute);
     }
     Ok(())
@@ -124,8 +124,8 @@ pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
 
 /// Strips the query and fragment from a URL for lists and logs, because they may contain a token.
 #[must_use]
-pub fn without_query(place: &str) -> &str {
-    place.split(['?', '#']).next().filter(|_| is_download(place)).unwrap_or(place)
+pub fn without_query(location: &str) -> &str {
+    location.split(['?', '#']).next().filter(|_| is_download(location)).unwrap_or(location)
 }
 
 /// Redacts a text for the request and command logs. If it contains a URL, even a mistyped one,
@@ -147,8 +147,8 @@ pub fn without_secrets(text: &str) -> String {
 
 /// The last part of a path or a URL.
 #[must_use]
-pub fn file_name(place: &str) -> &str {
-    let path = without_query(place);
+pub fn file_name(location: &str) -> &str {
+    let path = without_query(location);
     path.rsplit('/').next().unwrap_or(path)
 }
 
@@ -163,8 +163,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_loses_its_secrets_and_never_gets_another_host() {
-        for (given, expected) in [
+    fn redacting_a_url_removes_secrets_and_never_shows_a_wrong_host() {
+        for (input, expected) in [
             ("s3:https://key:secr@et@host/bucket", "s3:https://***@host/bucket"),
             ("s3:https://key:se/cr@et@host/bucket", "s3:https://***"),
             ("https://token@host/", "https://***@host/"),
@@ -176,7 +176,7 @@ mod tests {
             ("os-image=https://host/a?token=secret", "os-image=https://host/a?***"),
             ("oidc:ann@example.org?", "oidc:ann@example.org?"),
         ] {
-            assert_eq!(without_secrets(given), expected);
+            assert_eq!(without_secrets(input), expected);
         }
     }
 }

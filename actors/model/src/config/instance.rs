@@ -135,7 +135,9 @@ impl Instance {
 
     /// The ports that the instance reserves for its display and its disks.
     pub fn ports(&self) -> impl Iterator<Item = u16> {
-        self.network_port.into_iter().chain(self.disks.iter().flat_map(|it| it.location.ports()))
+        self.network_port
+            .into_iter()
+            .chain(self.disks.iter().flat_map(|disk| disk.location.ports()))
     }
 
     /// The highest run epoch that was ever assigned, including that of an unfinished migration.
@@ -147,9 +149,11 @@ impl Instance {
     /// Returns a copy without private parameter values and disk secrets, for views.
     #[must_use]
     pub fn redacted(&self) -> Self {
-        let mut shown = Self { osparams_private: self.osparams_private.redacted(), ..self.clone() };
-        shown.disks.iter_mut().for_each(|disk| disk.location.redact());
-        shown
+        let mut copy = Self { osparams_private: self.osparams_private.redacted(), ..self.clone() };
+        for disk in &mut copy.disks {
+            disk.location.redact();
+        }
+        copy
     }
 }
 

@@ -68,25 +68,27 @@ impl FromStr for Predicates {
     type Err = JobFilterError;
 
     fn from_str(text: &str) -> Result<Self, JobFilterError> {
-        let read = serde_json::from_str(text).map(Self);
-        let read = read.map_err(|error| JobFilterError::Predicates(error.to_string()))?;
+        let predicates = serde_json::from_str(text).map(Self);
+        let predicates =
+            predicates.map_err(|error| JobFilterError::Predicates(error.to_string()))?;
         // The length of the stored form counts, so that what was accepted can always be read.
-        if read.to_string().len() > PREDICATES_BYTES_MAX {
+        if predicates.to_string().len() > PREDICATES_BYTES_MAX {
             return Err(JobFilterError::TooLong);
         }
-        for (subject, filter) in &read.0 {
-            let only = |known: &[&str]| filter.fields().iter().all(|field| known.contains(field));
+        for (subject, filter) in &predicates.0 {
+            let uses_only =
+                |known: &[&str]| filter.fields().iter().all(|field| known.contains(field));
             match subject {
-                Subject::Jobid if !only(&["id"]) => {
+                Subject::Jobid if !uses_only(&["id"]) => {
                     return Err(JobFilterError::Field("jobid", "id"));
                 }
-                Subject::Reason if !only(&["source", "reason", "timestamp"]) => {
+                Subject::Reason if !uses_only(&["source", "reason", "timestamp"]) => {
                     return Err(JobFilterError::Field("reason", "source, reason and timestamp"));
                 }
                 Subject::Jobid | Subject::Opcode | Subject::Reason => {}
             }
         }
-        Ok(read)
+        Ok(predicates)
     }
 }
 
@@ -162,7 +164,7 @@ mod tests {
 
     // covers: Q45
     #[test]
-    fn a_predicate_on_a_field_that_does_not_exist_is_refused() {
+    fn a_predicate_on_an_unknown_field_is_rejected() {
         for bad in [r#"[["jobid", ["=", "di", 1]]]"#, r#"[["reason", ["?", "text"]]]"#] {
             assert!(matches!(bad.parse::<Predicates>(), Err(JobFilterError::Field(..))), "{bad}");
         }

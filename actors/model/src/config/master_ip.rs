@@ -78,7 +78,8 @@ impl MasterIpSettings {
         if let Some(ip) = self.ip.filter(|ip| !is_of_one_machine(ip)) {
             return Err(MasterIpError::Ip(ip));
         }
-        if let Some(netmask) = self.netmask.filter(|n| *n == 0 || *n > bits(version)) {
+        if let Some(netmask) = self.netmask.filter(|length| *length == 0 || *length > bits(version))
+        {
             return Err(MasterIpError::Netmask(netmask));
         }
         match self.netdev.as_ref().filter(|netdev| !is_interface(netdev)) {
@@ -118,8 +119,8 @@ impl ClusterSettings {
     /// The address that the master should have in this master term. `None` if there is none or it
     /// has been deactivated.
     #[must_use]
-    pub fn wanted_master_ip(&self, reign: ReignId) -> Option<MasterIp> {
-        let ip = self.master_ip.filter(|_| self.master_ip_off_in != Some(reign))?;
+    pub fn wanted_master_ip(&self, term: ReignId) -> Option<MasterIp> {
+        let ip = self.master_ip.filter(|_| self.master_ip_off_in != Some(term))?;
         let netmask = self.master_netmask.unwrap_or(bits(if ip.is_ipv6() { 6 } else { 4 }));
         let netdev = self.master_netdev.clone();
         let use_external_script = self.use_external_mip_script;
@@ -196,8 +197,8 @@ mod tests {
         for (ip, netmask) in [("192.0.2.9", 32), ("2001:db8::9", 128)] {
             let mut cluster = ClusterSettings::default();
             cluster.set_master_ip(&settings(ip));
-            let wanted = cluster.wanted_master_ip(ReignId(3)).expect("it has one");
-            assert_eq!((wanted.ip.to_string().as_str(), wanted.netmask), (ip, netmask));
+            let desired = cluster.wanted_master_ip(ReignId(3)).expect("it has one");
+            assert_eq!((desired.ip.to_string().as_str(), desired.netmask), (ip, netmask));
             cluster.master_netmask = Some(24);
             assert_eq!(cluster.wanted_master_ip(ReignId(3)).map(|ip| ip.netmask), Some(24));
         }
@@ -205,7 +206,7 @@ mod tests {
 
     // covers: C30
     #[test]
-    fn what_was_taken_down_comes_back_with_the_next_reign() {
+    fn a_deactivated_address_is_active_again_in_the_next_term() {
         let mut cluster = ClusterSettings::default();
         cluster
             .set_master_ip(&MasterIpSettings { off_in: Some(ReignId(3)), ..settings("192.0.2.9") });
@@ -216,7 +217,7 @@ mod tests {
 
     // covers: P63 P80
     #[test]
-    fn values_that_cannot_be_are_refused() {
+    fn invalid_settings_are_rejected() {
         let text = |settings: MasterIpSettings, version| {
             settings.check(version).map_err(|error| error.to_string())
         };
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_or_none_is_read_back_as_it_is_written() {
+    fn a_choice_survives_a_round_trip_through_text() {
         for text in ["none", "192.0.2.9", "2001:db8::9"] {
             let choice: MasterIpChoice = text.parse().expect(text);
             assert_eq!(String::from(choice), text);

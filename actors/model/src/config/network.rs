@@ -84,20 +84,22 @@ impl Network {
     pub fn external(&self) -> AddressSet {
         let anycast = self.subnet6.map(|subnet| subnet.range().first());
         let fixed = [self.gateway, self.gateway6, anycast].into_iter().flatten();
-        let mut all = self.reserved.clone();
-        all.extend(fixed.filter(|address| self.covers(*address)));
-        all
+        let mut external = self.reserved.clone();
+        external.extend(fixed.filter(|address| self.covers(*address)));
+        external
     }
 
     /// The addresses that `ip=pool` chooses from, including those already used by instances.
     #[must_use]
     pub fn allocatable(&self) -> AddressSet {
-        let mut all = self.pools.clone();
-        if all.ranges().is_empty() {
-            all.extend(self.main_subnet().map(Subnet::range));
+        let mut addresses = self.pools.clone();
+        if addresses.ranges().is_empty() {
+            addresses.extend(self.main_subnet().map(Subnet::range));
         }
-        self.external().ranges().iter().for_each(|range| all.remove(*range));
-        all
+        for range in self.external().ranges() {
+            addresses.remove(*range);
+        }
+        addresses
     }
 
     /// Checks that the subnets, gateways, pools and reservations are consistent.
@@ -134,7 +136,7 @@ impl Network {
     /// The environment variables for hooks and interface scripts. Unset values are left out.
     #[must_use]
     pub fn variables(&self) -> BTreeMap<String, String> {
-        let all = [
+        let variables = [
             ("NAME", Some(self.name.to_string())),
             ("UUID", Some(self.uuid.to_string())),
             ("SUBNET", self.subnet.map(|subnet| subnet.to_string())),
@@ -144,7 +146,8 @@ impl Network {
             ("MAC_PREFIX", self.mac_prefix.map(|prefix| prefix.to_string())),
             ("TAGS", Some(self.tags.join(" "))),
         ];
-        all.into_iter()
+        variables
+            .into_iter()
             .filter_map(|(name, value)| Some((format!("NETWORK_{name}"), value?)))
             .collect()
     }
@@ -188,7 +191,10 @@ impl<T: FromStr> FromStr for OrNone<T> {
     type Err = T::Err;
 
     fn from_str(text: &str) -> Result<Self, T::Err> {
-        (!text.eq_ignore_ascii_case("none")).then(|| text.parse()).transpose().map(Self)
+        if text.eq_ignore_ascii_case("none") {
+            return Ok(Self(None));
+        }
+        Ok(Self(Some(text.parse()?)))
     }
 }
 

@@ -98,12 +98,12 @@ impl NicParams {
     ///
     /// # Errors
     /// `NoLink`, `NoAddress`, `BadLink`, `BadVlan` or `RoutedVlan`.
-    pub fn check(&self, ip: Option<IpAddr>, of_interface: bool) -> Result<(), NicError> {
+    pub fn check(&self, ip: Option<IpAddr>, is_nic: bool) -> Result<(), NicError> {
         match self.mode {
             NicMode::Bridged | NicMode::Openvswitch if self.link.is_empty() => {
                 return Err(NicError::NoLink(self.mode));
             }
-            NicMode::Routed if of_interface && ip.is_none() => return Err(NicError::NoAddress),
+            NicMode::Routed if is_nic && ip.is_none() => return Err(NicError::NoAddress),
             NicMode::Bridged | NicMode::Routed | NicMode::Openvswitch => {}
         }
         if !self.link.is_empty() && !is_interface(&self.link) {
@@ -213,16 +213,16 @@ pub struct Nic {
 /// # Errors
 /// [`NicError::BadMac`] if the text is malformed or a multicast address.
 pub fn parse_mac(text: &str) -> Result<String, NicError> {
-    let refuse = || NicError::BadMac(text.to_owned());
+    let invalid = || NicError::BadMac(text.to_owned());
     let bytes: Vec<&str> = text.split(':').collect();
     let is_byte = |byte: &&str| byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit());
     if bytes.len() != 6 || !bytes.iter().all(is_byte) {
-        return Err(refuse());
+        return Err(invalid());
     }
     match u8::from_str_radix(bytes[0], 16) {
         // The lowest bit of the first byte marks a multicast address.
         Ok(first) if first & 1 == 0 => Ok(text.to_ascii_lowercase()),
-        _ => Err(refuse()),
+        _ => Err(invalid()),
     }
 }
 
@@ -243,22 +243,22 @@ mod tests {
 
     // covers: P17
     #[test]
-    fn each_mode_needs_what_it_connects_with() {
-        let with = |mode, link: &str| NicParams { mode, link: link.into(), vlan: String::new() };
+    fn each_mode_requires_its_link_or_address() {
+        let params = |mode, link: &str| NicParams { mode, link: link.into(), vlan: String::new() };
         let ip = "192.0.2.7".parse().ok();
-        assert_eq!(with(NicMode::Bridged, "br0").check(None, true), Ok(()));
-        let error = with(NicMode::Bridged, "").check(None, true);
+        assert_eq!(params(NicMode::Bridged, "br0").check(None, true), Ok(()));
+        let error = params(NicMode::Bridged, "").check(None, true);
         assert_eq!(error, Err(NicError::NoLink(NicMode::Bridged)));
-        assert_eq!(with(NicMode::Routed, "").check(None, true), Err(NicError::NoAddress));
-        assert_eq!(with(NicMode::Routed, "").check(None, false), Ok(()), "a cluster's default");
-        assert_eq!(with(NicMode::Routed, "").check(ip, true), Ok(()));
-        let error = with(NicMode::Bridged, "a/b").check(None, true);
+        assert_eq!(params(NicMode::Routed, "").check(None, true), Err(NicError::NoAddress));
+        assert_eq!(params(NicMode::Routed, "").check(None, false), Ok(()), "a cluster's default");
+        assert_eq!(params(NicMode::Routed, "").check(ip, true), Ok(()));
+        let error = params(NicMode::Bridged, "a/b").check(None, true);
         assert_eq!(error, Err(NicError::BadLink("a/b".into())));
     }
 
     // covers: C221
     #[test]
-    fn macs_are_those_of_single_interfaces() {
+    fn only_well_formed_unicast_macs_are_accepted() {
         assert_eq!(parse_mac("AA:00:00:12:34:5F").as_deref(), Ok("aa:00:00:12:34:5f"));
         for bad in ["", "aa:00:00:12:34", "ab:00:00:12:34:56", "aa-00-00-12-34-56", "aa:0:0:1:2:3"]
         {
@@ -268,7 +268,7 @@ mod tests {
 
     // covers: P11
     #[test]
-    fn what_is_not_said_is_the_clusters() {
+    fn unset_parameters_come_from_the_cluster() {
         let own = NicOverrides { link: Some("br7".into()), ..NicOverrides::default() };
         let filled = own.over(&NicParams::default());
         assert_eq!((filled.mode, filled.link.as_str()), (NicMode::Bridged, "br7"));

@@ -79,7 +79,7 @@ impl Node {
         name: NodeName,
         address: String,
         group: GroupUuid,
-        at: Timestamp,
+        now: Timestamp,
     ) -> Self {
         Self {
             uuid,
@@ -91,8 +91,8 @@ impl Node {
             drained: false,
             master_capable: true,
             vm_capable: true,
-            ctime: at,
-            mtime: at,
+            ctime: now,
+            mtime: now,
             serial: Serial(1),
             tags: Vec::new(),
             secondary_ip: None,
@@ -174,12 +174,7 @@ pub enum NodeTermsError {
     #[error("{0:?} is not a node parameter")]
     Parameter(String),
     #[error("node parameter {name}: {value:?} is not {expected}")]
-    Value {
-        name: String,
-        /// What was to be stored.
-        value: String,
-        expected: &'static str,
-    },
+    Value { name: String, value: String, expected: &'static str },
     /// An unknown key in `hv_state` or `disk_state`.
     #[error("{0:?} is not a hypervisor or disk state parameter")]
     State(String),
@@ -234,12 +229,12 @@ pub fn change_own_parameters(
 /// # Errors
 /// [`NodeTermsError::State`] for the first unknown key.
 pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTermsError> {
-    let of = |states: &States, known: &[&str]| {
+    let find_unknown = |states: &States, known: &[&str]| {
         let mut names = states.values().flat_map(BTreeMap::keys);
         names.find(|name| !known.contains(&name.as_str())).cloned()
     };
-    let unknown = of(hv_state, &HV_STATE_KEYS);
-    match unknown.or_else(|| of(disk_state, &DISK_STATE_KEYS)) {
+    let unknown = find_unknown(hv_state, &HV_STATE_KEYS);
+    match unknown.or_else(|| find_unknown(disk_state, &DISK_STATE_KEYS)) {
         Some(name) => Err(NodeTermsError::State(name)),
         None => Ok(()),
     }
@@ -254,19 +249,19 @@ mod tests {
 
     // covers: C106 P12
     #[test]
-    fn terms_that_mean_nothing_are_refused() {
+    fn invalid_join_options_are_rejected() {
         let pair = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
         let state = |key: &str| {
             let numbers = BTreeMap::from([(key.to_owned(), 1)]);
             BTreeMap::from([("kvm".to_owned(), numbers)])
         };
-        let refused = |terms: NodeTerms| terms.check().expect_err("no meaning").to_string();
+        let check_error = |options: NodeTerms| options.check().expect_err("invalid").to_string();
         let with = |ndparams| NodeTerms { ndparams, ..NodeTerms::default() };
         let port = |port| NodeOverrides { ssh_port: Some(port), ..NodeOverrides::default() };
         assert_eq!(with(port(22)).check(), Ok(()));
-        assert!(refused(with(port(0))).contains("from 1 to 65535"));
+        assert!(check_error(with(port(0))).contains("from 1 to 65535"));
         let exclusive = NodeOverrides { exclusive_storage: Some(true), ..NodeOverrides::default() };
-        assert!(refused(with(exclusive)).contains("not a node parameter"));
+        assert!(check_error(with(exclusive)).contains("not a node parameter"));
         let change_error = |name, value| {
             let changed = change_own_parameters(&NodeOverrides::default(), &pair(name, value));
             changed.expect_err("not valid").to_string()
@@ -274,15 +269,15 @@ mod tests {
         assert!(change_error("colour", "red").contains("not a node parameter"));
         assert!(change_error("ovs", "maybe").contains("yes or no"));
         let secondary_ip = Some("2001:db8::1".parse().expect("an address"));
-        assert!(refused(NodeTerms { secondary_ip, ..NodeTerms::default() }).contains("IPv4"));
+        assert!(check_error(NodeTerms { secondary_ip, ..NodeTerms::default() }).contains("IPv4"));
         let hv_state = state("colour");
-        assert!(refused(NodeTerms { hv_state, ..NodeTerms::default() }).contains("colour"));
+        assert!(check_error(NodeTerms { hv_state, ..NodeTerms::default() }).contains("colour"));
         let disk_state = state("mem_hv");
-        assert!(refused(NodeTerms { disk_state, ..NodeTerms::default() }).contains("mem_hv"));
+        assert!(check_error(NodeTerms { disk_state, ..NodeTerms::default() }).contains("mem_hv"));
     }
 
     #[test]
-    fn an_address_of_the_daemon_is_no_second_one() {
+    fn secondary_ip_equal_to_the_primary_is_ignored() {
         let id = crate::ids::NodeUuid(uuid::Uuid::nil());
         let name = NodeName::new("node1").expect("valid");
         let group = GroupUuid(uuid::Uuid::nil());

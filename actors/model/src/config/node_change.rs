@@ -165,8 +165,8 @@ mod tests {
     #[test]
     fn a_node_has_one_role_at_a_time() {
         let mut node = node();
-        let all = [NodeRole::Candidate, NodeRole::Drained, NodeRole::Offline, NodeRole::Regular];
-        for role in all {
+        let roles = [NodeRole::Candidate, NodeRole::Drained, NodeRole::Offline, NodeRole::Regular];
+        for role in roles {
             NodeChange::role(role).make(&mut node);
             assert_eq!(node.role(), role);
             let set = [node.master_candidate, node.drained, node.offline];
@@ -176,11 +176,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_stays() {
+    fn unset_fields_stay_unchanged() {
         let mut node = node();
         let ndparams = NodeOverrides { ssh_port: Some(23), ..NodeOverrides::default() };
-        let set = NodeChange { ndparams: Some(ndparams.clone()), ..NodeChange::default() };
-        set.make(&mut node);
+        let change = NodeChange { ndparams: Some(ndparams.clone()), ..NodeChange::default() };
+        change.make(&mut node);
         let before = node.clone();
         NodeChange::default().make(&mut node);
         assert_eq!(node, before);

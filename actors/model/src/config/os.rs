@@ -40,7 +40,10 @@ impl OsDefinition {
     /// The highest version that both Gantry and the definition support; 0 if there is none.
     #[must_use]
     pub fn api_version(&self) -> u32 {
-        API_VERSIONS.into_iter().rfind(|it| self.api_versions.contains(it)).unwrap_or_default()
+        API_VERSIONS
+            .into_iter()
+            .rfind(|version| self.api_versions.contains(version))
+            .unwrap_or_default()
     }
 }
 
@@ -68,14 +71,14 @@ pub enum OsError {
 ///
 /// # Errors
 /// [`OsError::NotFound`], or [`OsError::Invalid`] if the first match is invalid.
-pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
+pub fn usable<'a>(definitions: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
     let name = split_variant(os).0;
-    let Some(found) = all.iter().find(|it| it.name == name) else {
+    let Some(definition) = definitions.iter().find(|definition| definition.name == name) else {
         return Err(OsError::NotFound { name: name.to_owned() });
     };
-    match &found.problem {
+    match &definition.problem {
         Some(problem) => Err(OsError::Invalid { name: name.to_owned(), problem: problem.clone() }),
-        None => Ok(found),
+        None => Ok(definition),
     }
 }
 
@@ -153,26 +156,29 @@ impl OsSettings {
         os: &str,
         cluster: &'a HypervisorDefaults,
     ) -> Cow<'a, HypervisorDefaults> {
-        let mut all = Cow::Borrowed(cluster);
-        for own in [whole(os), os].into_iter().filter_map(|it| self.hvparams.get(it)).flatten() {
-            let params = own.over(&all);
-            all.to_mut().put(params);
+        let mut defaults = Cow::Borrowed(cluster);
+        for overrides in
+            [whole(os), os].into_iter().filter_map(|name| self.hvparams.get(name)).flatten()
+        {
+            let params = overrides.over(&defaults);
+            defaults.to_mut().put(params);
         }
-        all
+        defaults
     }
 
     /// The hypervisor parameters as Ganeti's `os_hvp` has them: by OS and hypervisor.
     #[must_use]
     pub fn hvparams_tree(&self) -> BTreeMap<&str, BTreeMap<&str, BTreeMap<&str, String>>> {
-        let of_os =
-            |all: &[HvOverrides]| all.iter().map(|it| (it.kind().as_str(), it.rows())).collect();
-        self.hvparams.iter().map(|(os, all)| (os.as_str(), of_os(all))).collect()
+        let by_hypervisor = |entries: &[HvOverrides]| {
+            entries.iter().map(|entry| (entry.kind().as_str(), entry.rows())).collect()
+        };
+        self.hvparams.iter().map(|(os, entries)| (os.as_str(), by_hypervisor(entries))).collect()
     }
 
     /// Whether `os`, or all of its variants, are blacklisted.
     #[must_use]
     pub fn forbids(&self, os: &str) -> bool {
-        self.blacklisted.iter().any(|it| it == os || it == whole(os))
+        self.blacklisted.iter().any(|entry| entry == os || entry == whole(os))
     }
 }
 

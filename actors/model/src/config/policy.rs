@@ -151,8 +151,8 @@ impl Ratio {
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
-        let plain = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
-        if !plain(whole) || !plain(decimals) || decimals.len() > 3 {
+        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
+        if !is_digits(whole) || !is_digits(decimals) || decimals.len() > 3 {
             return None;
         }
         let decimals = format!("{decimals:0<3}").parse::<u64>().ok()?;
@@ -216,8 +216,8 @@ impl PolicyChange {
     /// # Errors
     /// [`PolicyError::Unknown`] for an unknown name in `std`, or any error of
     /// [`InstancePolicy::check`].
-    pub fn over(&self, present: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
-        let mut policy = self.limits_over(present);
+    pub fn over(&self, current: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
+        let mut policy = self.limits_over(current);
         for (name, value) in &self.std {
             if !policy.std.set(name, *value) {
                 return Err(PolicyError::Unknown(name.clone()));
@@ -228,14 +228,14 @@ impl PolicyChange {
 
     /// Applies everything except `std` to `current`, without validating the result.
     #[must_use]
-    pub fn limits_over(&self, present: &InstancePolicy) -> InstancePolicy {
+    pub fn limits_over(&self, current: &InstancePolicy) -> InstancePolicy {
         InstancePolicy {
-            bounds: self.minmax.clone().unwrap_or_else(|| present.bounds.clone()),
-            std: present.std,
+            bounds: self.minmax.clone().unwrap_or_else(|| current.bounds.clone()),
+            std: current.std,
             disk_templates: (self.disk_templates.clone())
-                .unwrap_or_else(|| present.disk_templates.clone()),
-            vcpu_ratio: self.vcpu_ratio.unwrap_or(present.vcpu_ratio),
-            spindle_ratio: self.spindle_ratio.unwrap_or(present.spindle_ratio),
+                .unwrap_or_else(|| current.disk_templates.clone()),
+            vcpu_ratio: self.vcpu_ratio.unwrap_or(current.vcpu_ratio),
+            spindle_ratio: self.spindle_ratio.unwrap_or(current.spindle_ratio),
         }
     }
 }
@@ -256,7 +256,7 @@ impl InstancePolicy {
     /// A policy that allows every instance with one of these templates.
     #[must_use]
     pub fn without_bounds(disk_templates: Vec<DiskTemplate>) -> Self {
-        let all = |value| InstanceSpec {
+        let uniform = |value| InstanceSpec {
             cpu_count: value,
             disk_count: value,
             disk_size: value,
@@ -264,7 +264,7 @@ impl InstancePolicy {
             nic_count: value,
             spindle_use: value,
         };
-        let bounds = vec![SpecBounds { min: all(0), max: all(u64::from(u32::MAX)) }];
+        let bounds = vec![SpecBounds { min: uniform(0), max: uniform(u64::from(u32::MAX)) }];
         Self { bounds, ..Self::new(disk_templates) }
     }
 
@@ -301,12 +301,12 @@ impl InstancePolicy {
         if self.disk_templates.is_empty() {
             return Err(PolicyError::NoTemplate);
         }
-        let holds = |bounds: &SpecBounds| {
+        let fits_standard = |bounds: &SpecBounds| {
             self.std.values().into_iter().all(|(name, value)| bounds.refusal(name, value).is_none())
         };
         match self.bounds.as_slice() {
             [] => Err(PolicyError::NoBounds),
-            bounds if bounds.iter().any(holds) => Ok(()),
+            bounds if bounds.iter().any(fits_standard) => Ok(()),
             _ => Err(PolicyError::Standard),
         }
     }
@@ -314,20 +314,21 @@ impl InstancePolicy {
     /// The instance's violations of the policy, as Ganeti's messages. Empty if there are none.
     #[must_use]
     pub fn violations(&self, instance: &Measured) -> Vec<String> {
-        let mut found = Vec::new();
+        let mut violations = Vec::new();
         if !self.disk_templates.contains(&instance.template) {
-            let names: Vec<&str> = self.disk_templates.iter().map(|t| t.as_str()).collect();
+            let names: Vec<&str> =
+                self.disk_templates.iter().map(|template| template.as_str()).collect();
             // Ganeti omits the colon for instances without disks.
             let colon = if instance.disk_sizes.is_empty() { "" } else { ":" };
-            found.push(format!(
+            violations.push(format!(
                 "Disk template {} is not allowed (allowed templates{colon} {})",
                 instance.template,
                 names.join(", ")
             ));
         }
-        let of_each = self.bounds.iter().map(|bounds| bounds.violations(instance));
-        found.extend(of_each.min_by_key(Vec::len).unwrap_or_default());
-        found
+        let per_bounds = self.bounds.iter().map(|bounds| bounds.violations(instance));
+        violations.extend(per_bounds.min_by_key(Vec::len).unwrap_or_default());
+        violations
     }
 }
 
@@ -353,11 +354,11 @@ impl SpecBounds {
         self.refusal_of(name, name, value)
     }
 
-    fn refusal_of(&self, name: &str, shown: &str, value: u64) -> Option<String> {
+    fn refusal_of(&self, name: &str, label: &str, value: u64) -> Option<String> {
         let min = self.min.get(name)?;
         let max = self.max.get(name)?;
         let outside = value < min || value > max;
-        outside.then(|| format!("{shown} value {value} is not in range [{min}, {max}]"))
+        outside.then(|| format!("{label} value {value} is not in range [{min}, {max}]"))
     }
 }
 
@@ -379,13 +380,7 @@ pub struct Measured {
 pub enum PolicyError {
     /// A minimum exceeds its maximum.
     #[error("Invalid specification of min/max values for {name}: {min}/{max}")]
-    Bounds {
-        name: &'static str,
-        /// The least.
-        min: u64,
-        /// The most.
-        max: u64,
-    },
+    Bounds { name: &'static str, min: u64, max: u64 },
     #[error("Empty minmax specifications")]
     NoBounds,
     #[error("Instance policy must contain at least one disk template")]
@@ -419,17 +414,17 @@ mod tests {
 
     // covers: P2
     #[test]
-    fn ganetis_policy_allows_the_usual_instance_and_one_without_disks() {
+    fn default_policy_allows_standard_and_diskless_instances() {
         assert_eq!(policy().check(), Ok(()));
         assert_eq!(policy().violations(&usual()), Vec::<String>::new());
-        let without = Measured { disk_sizes: vec![], template: DiskTemplate::Diskless, ..usual() };
-        assert_eq!(policy().violations(&without), Vec::<String>::new());
+        let diskless = Measured { disk_sizes: vec![], template: DiskTemplate::Diskless, ..usual() };
+        assert_eq!(policy().violations(&diskless), Vec::<String>::new());
     }
 
     // covers: P2 P6
     #[test]
-    fn everything_that_is_not_allowed_is_named() {
-        let greedy = Measured {
+    fn every_violation_is_reported() {
+        let instance = Measured {
             memory_size: 65_536,
             cpu_count: 9,
             nic_count: 0,
@@ -438,7 +433,7 @@ mod tests {
             template: DiskTemplate::SharedFile,
         };
         assert_eq!(
-            policy().violations(&greedy),
+            policy().violations(&instance),
             [
                 "Disk template sharedfile is not allowed (allowed templates: file, diskless)",
                 "memory-size value 65536 is not in range [128, 32768]",
@@ -452,7 +447,7 @@ mod tests {
 
     // covers: P1
     #[test]
-    fn the_pair_of_bounds_counts_that_has_the_least_against_it() {
+    fn bounds_with_the_fewest_violations_are_used() {
         let mut policy = policy();
         let mut large = SpecBounds::default();
         large.min.memory_size = 40_000;
@@ -466,18 +461,18 @@ mod tests {
 
     // covers: P4
     #[test]
-    fn bounds_do_not_contradict_each_other_and_hold_the_usual_instance() {
-        let mut upside_down = policy();
-        upside_down.bounds[0].max.disk_size = 5;
-        let text = upside_down.check().expect_err("no range").to_string();
+    fn inconsistent_policies_are_rejected() {
+        let mut inverted = policy();
+        inverted.bounds[0].max.disk_size = 5;
+        let text = inverted.check().expect_err("no range").to_string();
         assert_eq!(text, "Invalid specification of min/max values for disk-size: 1024/5");
         let mut outside = policy();
         outside.std.cpu_count = 9;
         assert_eq!(outside.check(), Err(PolicyError::Standard));
-        let none = InstancePolicy { bounds: Vec::new(), ..policy() };
-        assert_eq!(none.check(), Err(PolicyError::NoBounds));
-        let none = InstancePolicy { disk_templates: Vec::new(), ..policy() };
-        assert_eq!(none.check(), Err(PolicyError::NoTemplate));
+        let no_bounds = InstancePolicy { bounds: Vec::new(), ..policy() };
+        assert_eq!(no_bounds.check(), Err(PolicyError::NoBounds));
+        let no_templates = InstancePolicy { disk_templates: Vec::new(), ..policy() };
+        assert_eq!(no_templates.check(), Err(PolicyError::NoTemplate));
     }
 
     #[test]
@@ -492,7 +487,7 @@ mod tests {
 
     // covers: P5
     #[test]
-    fn ratios_have_decimals_and_no_float() {
+    fn ratios_are_parsed_and_printed_as_decimals() {
         for (text, ratio, shown) in
             [("4", 4000, "4"), ("4.0", 4000, "4"), ("1.5", 1500, "1.5"), ("0.125", 125, "0.125")]
         {

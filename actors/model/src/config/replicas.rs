@@ -131,8 +131,8 @@ impl ReplicaSet {
     /// The record of a current or former replica on `node`, if it may have writes of its own.
     #[must_use]
     pub fn own_writes_on(&self, node: NodeUuid) -> Option<StaleReplica> {
-        let mut all = self.stale.iter().chain(&self.old_copies).copied();
-        all.find(|copy| copy.node == node && copy.reason.may_have_own_writes())
+        let mut copies = self.stale.iter().chain(&self.old_copies).copied();
+        copies.find(|copy| copy.node == node && copy.reason.may_have_own_writes())
     }
 
     /// `None` if `node` has no replica.

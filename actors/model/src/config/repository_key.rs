@@ -42,9 +42,9 @@ impl RepositoryKey {
     /// Whether `config` carries this key's valid signature for the instance and backup.
     #[must_use]
     pub fn has_signed(&self, config: &ExportConfig, instance: &InstanceName, id: BackupId) -> bool {
-        let found =
+        let stored =
             config.get(EXPORT, SIGNATURE).and_then(|text| blake3::Hash::from_hex(text).ok());
-        found == Some(self.signature(config, instance, id))
+        stored == Some(self.signature(config, instance, id))
     }
 
     fn signature(
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_holds_only_for_its_values_backup_and_key() {
+    fn signature_is_bound_to_config_instance_backup_and_key() {
         let key: RepositoryKey = "5e".repeat(32).parse().expect("a key");
         let [web1, web2] = ["web1", "web2"].map(|name| name.parse().expect("a name"));
         let mut config = ExportConfig::default();
@@ -94,8 +94,8 @@ mod tests {
 
         config.set("hypervisor", "kvm_extra", "-S");
         assert!(!key.has_signed(&config, &web1, BackupId(1)));
-        let of_node: RepositoryKey = key.node_key().parse().expect("a key");
-        of_node.sign(&mut config, &web1, BackupId(1));
+        let node_key: RepositoryKey = key.node_key().parse().expect("a key");
+        node_key.sign(&mut config, &web1, BackupId(1));
         assert!(!key.has_signed(&config, &web1, BackupId(1)));
     }
 }

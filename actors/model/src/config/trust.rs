@@ -110,15 +110,15 @@ impl ClusterTrust {
     /// The certificates of the fully trusted CAs, PEM, with the signing CA first.
     #[must_use]
     pub fn bundle(&self) -> String {
-        let believed = self.signing.iter().chain(&self.other);
-        believed.map(|authority| authority.certificate.as_str()).collect()
+        let trusted = self.signing.iter().chain(&self.other);
+        trusted.map(|authority| authority.certificate.as_str()).collect()
     }
 
     /// The CA with this fingerprint, if it is fully trusted.
     #[must_use]
     pub fn authority(&self, fingerprint: &str) -> Option<&AuthorityRecord> {
-        let mut believed = self.signing.iter().chain(&self.other);
-        believed.find(|authority| authority.fingerprint == fingerprint)
+        let mut trusted = self.signing.iter().chain(&self.other);
+        trusted.find(|authority| authority.fingerprint == fingerprint)
     }
 }
 
@@ -201,10 +201,13 @@ impl TrustChange {
                 Self::SecretSet { name: name.clone(), secret: secret.redacted() }
             }
             Self::KeyRotate { expected, secrets } => {
-                let bare = |(name, secret): (&SecretName, &SealedSecret)| {
+                let redact = |(name, secret): (&SecretName, &SealedSecret)| {
                     (name.clone(), secret.redacted())
                 };
-                Self::KeyRotate { expected: *expected, secrets: secrets.iter().map(bare).collect() }
+                Self::KeyRotate {
+                    expected: *expected,
+                    secrets: secrets.iter().map(redact).collect(),
+                }
             }
             Self::AuthorityAdd { authority, secret } => {
                 Self::AuthorityAdd { authority: authority.clone(), secret: secret.redacted() }
@@ -240,9 +243,9 @@ mod tests {
             },
         ];
         for change in changes {
-            let shown = format!("{change:?}");
+            let debug = format!("{change:?}");
             let view = serde_json::to_string(&change.redacted()).expect("encodes");
-            for text in [shown, view] {
+            for text in [debug, view] {
                 assert!(!text.contains("171") && !text.contains("205"), "{text}");
             }
         }

@@ -111,11 +111,12 @@ impl OpRecord {
         match &self.fault {
             None => self.result.clone().unwrap_or_default(),
             Some(fault) if fault.code == FaultCode::Canceled => {
-                let left = fault.cause().map(|cause| format!(": {cause}")).unwrap_or_default();
-                json!(format!("Job canceled by request{left}"))
+                let suffix = fault.cause().map(|cause| format!(": {cause}")).unwrap_or_default();
+                json!(format!("Job canceled by request{suffix}"))
             }
             Some(fault) if fault.code == FaultCode::HooksAbort => {
-                let scripts = fault.hooks.iter().map(|f| json!([f.node, f.script, f.output]));
+                let scripts =
+                    fault.hooks.iter().map(|hook| json!([hook.node, hook.script, hook.output]));
                 json!(["HooksAbort", [scripts.collect::<Vec<Value>>()]])
             }
             Some(fault) if fault.prerequisite => {
@@ -175,9 +176,9 @@ impl JobRecord {
             let mut fields = op.input.input_fields();
             let name = op.input.op.op_id().trim_start_matches("OP_").to_lowercase();
             let source = format!("gnt:opcode:{name}");
-            let place = format!("job={};index={index}", self.id);
+            let position = format!("job={};index={index}", self.id);
             if let Some(Value::Array(trail)) = fields.get_mut("reason") {
-                trail.push(json!([source, place, self.received.0.saturating_mul(1_000)]));
+                trail.push(json!([source, position, self.received.0.saturating_mul(1_000)]));
             }
             fields
         });
@@ -196,8 +197,8 @@ impl JobRecord {
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
         let last = running.filter(|op| op.unwinding.is_none()).and_then(|op| op.steps.last());
-        let act = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
-        act.is_some_and(|act| act.awaits_guest().is_some() || act.is_continued())
+        let action = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
+        action.is_some_and(|action| action.awaits_guest().is_some() || action.is_continued())
     }
 
     /// Describes the state that a cancellation left behind; `None` if the job had changed nothing.

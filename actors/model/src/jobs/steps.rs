@@ -88,10 +88,10 @@ impl Act {
     pub fn is_continued(&self) -> bool {
         let Self::Call { call, .. } = self else { return false };
         match call.as_ref() {
-            NodeCall::NodeImage(it) => {
-                matches!(it.action, crate::rpc::calls::ImageAction::Download { .. })
+            NodeCall::NodeImage(image) => {
+                matches!(image.action, crate::rpc::calls::ImageAction::Download { .. })
             }
-            NodeCall::NodeBackup(it) => it.report_after.is_some(),
+            NodeCall::NodeBackup(backup) => backup.report_after.is_some(),
             _ => false,
         }
     }
@@ -111,18 +111,18 @@ impl Act {
             {
                 Some((*node, copy.instance))
             }
-            NodeCall::InstanceRunOsScript(it)
-                if it.script != crate::config::os::OsScript::Rename =>
+            NodeCall::InstanceRunOsScript(run)
+                if run.script != crate::config::os::OsScript::Rename =>
             {
-                Some((*node, it.instance))
+                Some((*node, run.instance))
             }
-            NodeCall::InstanceRunHelper(it) => Some((*node, it.spec.instance)),
-            NodeCall::InstanceDump(it) => Some((*node, it.disk.instance)),
-            NodeCall::DiskWriteImage(it) => Some((*node, it.downloads_for()?)),
-            NodeCall::NodeImage(it) => Some((*node, it.copies_for()?)),
-            NodeCall::NodeBackup(it) => Some((*node, it.instance()?)),
-            NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
-                Some((*node, it.instance))
+            NodeCall::InstanceRunHelper(helper) => Some((*node, helper.spec.instance)),
+            NodeCall::InstanceDump(dump) => Some((*node, dump.disk.instance)),
+            NodeCall::DiskWriteImage(write) => Some((*node, write.downloads_for()?)),
+            NodeCall::NodeImage(image) => Some((*node, image.copies_for()?)),
+            NodeCall::NodeBackup(backup) => Some((*node, backup.instance()?)),
+            NodeCall::InstanceSnapshot(snapshot) if snapshot.action == SnapshotAction::Take => {
+                Some((*node, snapshot.instance))
             }
             _ => None,
         }
@@ -176,10 +176,10 @@ pub struct Step {
 impl Step {
     /// A step that logs nothing, must succeed, keeps all locks and has no undo action.
     #[must_use]
-    pub fn new(name: impl Into<String>, act: Act) -> Self {
+    pub fn new(name: impl Into<String>, action: Act) -> Self {
         Self {
             name: name.into(),
-            act,
+            act: action,
             undo: None,
             undo_if_canceled: false,
             may_fail: false,

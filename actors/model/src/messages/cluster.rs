@@ -207,7 +207,7 @@ impl Canceled {
         match self {
             Self::Dequeued => format!("Dequeued job {job}"),
             Self::Stopped => "Job successfully cancelled".to_owned(),
-            Self::GaveUp(left) => format!("Job successfully cancelled; {left}"),
+            Self::GaveUp(detail) => format!("Job successfully cancelled; {detail}"),
             Self::Acts => "Job no longer waiting, can't cancel (informed it anyway)".to_owned(),
             Self::EndedAs(status) => {
                 format!("Job exited before it could have been canceled, status {status}")
@@ -337,7 +337,7 @@ impl ClusterInfo {
     pub fn vcs_version(&self) -> String {
         match self.versions.vcs.as_str() {
             "" => format!("(gantry) version v{}", self.software_version),
-            told => told.to_owned(),
+            version => version.to_owned(),
         }
     }
 }

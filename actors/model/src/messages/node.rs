@@ -93,8 +93,8 @@ pub struct LogHeld {
 impl LogHeld {
     /// Whether the node is a Raft member that lacks the cluster key of generation `current`.
     #[must_use]
-    pub fn lacks_key(&self, present: KeyGeneration) -> bool {
-        self.holds && self.key < Some(present)
+    pub fn lacks_key(&self, current: KeyGeneration) -> bool {
+        self.holds && self.key < Some(current)
     }
 }
 

@@ -134,7 +134,7 @@ pub struct ClusterKeyHanded {
 
 impl std::fmt::Debug for ClusterKeyHanded {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ClusterKeyHanded(generation {})", self.generation)
+        write!(f, "ClusterKeyReply(generation {})", self.generation)
     }
 }
 
@@ -153,8 +153,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_on_its_way_is_not_printed() {
-        let handed = ClusterKeyHanded { generation: KeyGeneration(4), key: vec![173; 32] };
-        assert!(!format!("{handed:?}").contains("173"));
+    fn debug_output_omits_the_cluster_key() {
+        let reply = ClusterKeyHanded { generation: KeyGeneration(4), key: vec![173; 32] };
+        assert!(!format!("{reply:?}").contains("173"));
     }
 }

@@ -16,10 +16,11 @@ use super::{OpCode, OpRequest};
 
 /// The field names of all opcodes, plus an unknown one.
 static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let requests = OpCode::smallest().into_iter();
-    let shown = requests.map(|op| OpRequest::from_ganeti(&op).expect("an opcode").input_fields());
+    let requests = OpCode::minimal_documents().into_iter();
+    let documents =
+        requests.map(|op| OpRequest::from_ganeti(&op).expect("an opcode").input_fields());
     let names =
-        shown.flat_map(|op| op.as_object().expect("an object").clone()).map(|(name, _)| name);
+        documents.flat_map(|op| op.as_object().expect("an object").clone()).map(|(name, _)| name);
     names.chain(["unheard_of".to_owned()]).collect::<BTreeSet<_>>().into_iter().collect()
 });
 
@@ -92,23 +93,23 @@ fn opcode_near() -> impl Strategy<Value = Value> {
 /// Decodes `document` and returns whether it is an opcode. An opcode must survive a round trip
 /// through both encodings, and its accessors must work.
 fn check(document: &Value) -> Result<bool, TestCaseError> {
-    let read =
+    let decoded =
         catch_unwind(AssertUnwindSafe(|| serde_json::from_value::<OpCode>(document.clone())));
-    let Ok(read) = read else {
+    let Ok(decoded) = decoded else {
         return Err(TestCaseError::fail(format!("a panic while reading {document}")));
     };
-    let Ok(mut op) = read else { return Ok(false) };
+    let Ok(mut op) = decoded else { return Ok(false) };
     let json = serde_json::to_value(&op).map_err(|error| TestCaseError::fail(error.to_string()))?;
-    let again: OpCode = serde_json::from_value(json).map_err(|error| {
+    let round_tripped: OpCode = serde_json::from_value(json).map_err(|error| {
         TestCaseError::fail(format!("{document} was read, and is not any more: {error}"))
     })?;
-    prop_assert_eq!(&again, &op);
+    prop_assert_eq!(&round_tripped, &op);
     let bytes = gantry_wire::encode(&op).map_err(|error| TestCaseError::fail(error.to_string()))?;
-    let again: OpCode =
+    let round_tripped: OpCode =
         gantry_wire::decode(&bytes).map_err(|error| TestCaseError::fail(error.to_string()))?;
-    prop_assert_eq!(&again, &op);
+    prop_assert_eq!(&round_tripped, &op);
     prop_assert!(op.summary().starts_with(op.op_id().trim_start_matches("OP_")));
-    let _named = op.named();
+    let _names = op.named();
     prop_assert!(OpRequest::from(op).input_fields()["OP_ID"].is_string());
     Ok(true)
 }
@@ -116,24 +117,24 @@ fn check(document: &Value) -> Result<bool, TestCaseError> {
 proptest! {
     // covers: O90
     #[test]
-    fn what_looks_like_an_opcode_is_read_or_refused(document in opcode_like()) {
+    fn opcode_with_arbitrary_fields_is_decoded_or_rejected(document in opcode_like()) {
         check(&document)?;
     }
 
     #[test]
-    fn what_is_nearly_an_opcode_is_read_or_refused(document in opcode_near()) {
+    fn mutated_opcode_is_decoded_or_rejected(document in opcode_near()) {
         check(&document)?;
     }
 
     #[test]
-    fn any_document_is_read_or_refused(document in any_value()) {
+    fn arbitrary_json_is_decoded_or_rejected(document in any_value()) {
         check(&document)?;
     }
 }
 
 /// Without this test, the properties could hold because no document is ever decoded.
 #[test]
-fn documents_that_are_opcodes_are_read() {
+fn many_mutated_opcodes_are_valid() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut n_read = 0;
     for _ in 0..200 {

@@ -23,7 +23,7 @@
 
 use serde_json::Value;
 
-use super::field::Found;
+use super::field::FieldRefs;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::params::SecretParams;
 
@@ -35,7 +35,7 @@ pub(super) trait Parameters: Sized {
     }
 
     /// The fields of Ganeti's opcode that Gantry does not support.
-    fn lacking() -> Vec<Lacking> {
+    fn unsupported_fields() -> Vec<UnsupportedField> {
         Vec::new()
     }
 
@@ -43,7 +43,7 @@ pub(super) trait Parameters: Sized {
     fn read(fields: &mut GanetiFields) -> Result<Self, OpJsonError>;
 
     /// Adds references to the object names and confidential parameters in the fields to `refs`.
-    fn find<'a>(&'a mut self, found: &mut Found<'a>);
+    fn collect_refs<'a>(&'a mut self, refs: &mut FieldRefs<'a>);
 
     /// Its secret parameters.
     fn secret(&self) -> Option<&SecretParams> {
@@ -51,11 +51,11 @@ pub(super) trait Parameters: Sized {
     }
 
     /// Describes the fields for the API documentation.
-    fn described() -> Vec<FieldDescription>;
+    fn describe_fields() -> Vec<FieldDescription>;
 
     /// The required fields, with sample values.
     #[cfg(test)]
-    fn smallest() -> serde_json::Map<String, Value>;
+    fn required_fields() -> serde_json::Map<String, Value>;
 }
 
 /// A field of an opcode, as the API documents it.
@@ -76,23 +76,23 @@ pub struct FieldDescription {
 impl FieldDescription {
     /// Not inlined: there are hundreds of fields, and few types.
     #[inline(never)]
-    pub(super) fn of<T: super::field::Field>(
+    pub(super) fn new<T: super::field::Field>(
         name: &'static str,
         meaning: &'static str,
         has_default: bool,
     ) -> Self {
-        let is_required = !has_default && T::absent().is_none();
+        let is_required = !has_default && T::default_value().is_none();
         Self { name, meaning, accepts: T::expected(), sample: T::sample(), is_required }
     }
 }
 
 /// A field of Ganeti's opcode that Gantry does not support.
-pub(super) struct Lacking {
+pub(super) struct UnsupportedField {
     pub(super) name: &'static str,
     /// The value that is displayed.
     pub(super) value: Value,
     /// Whether other values of the same type are accepted too.
-    pub(super) either: bool,
+    pub(super) accepts_any: bool,
 }
 
 macro_rules! opcode {
@@ -119,17 +119,17 @@ macro_rules! opcode {
                 Some(self.$summary.to_string())
             })?
 
-            fn lacking() -> Vec<crate::opcodes::declare::Lacking> {
+            fn unsupported_fields() -> Vec<crate::opcodes::declare::UnsupportedField> {
                 vec![
-                    $($(crate::opcodes::declare::Lacking {
+                    $($(crate::opcodes::declare::UnsupportedField {
                         name: stringify!($only),
                         value: serde_json::json!($only_value),
-                        either: false,
+                        accepts_any: false,
                     },)*)?
-                    $($(crate::opcodes::declare::Lacking {
+                    $($(crate::opcodes::declare::UnsupportedField {
                         name: stringify!($either),
                         value: serde_json::json!($either_value),
-                        either: true,
+                        accepts_any: true,
                     },)*)?
                 ]
             }
@@ -141,34 +141,38 @@ macro_rules! opcode {
                 _ = &fields;
                 Ok(Self {
                     $($field: {
-                        type Is = crate::opcodes::declare::role!($($role)?);
+                        type FieldRole = crate::opcodes::declare::role!($($role)?);
                         let name = stringify!($field);
-                        let read = <Is as crate::opcodes::field::Role<$ty>>::read(fields, name)?;
-                        let absent = crate::opcodes::declare::absent!($ty $(, $default)?);
-                        fields.needed(stringify!($field), read.or(absent))?
+                        let value =
+                            <FieldRole as crate::opcodes::field::Role<$ty>>::read(fields, name)?;
+                        let default = crate::opcodes::declare::default_value!($ty $(, $default)?);
+                        fields.require(stringify!($field), value.or(default))?
                     },)*
                 })
             }
 
-            fn find<'a>(&'a mut self, found: &mut crate::opcodes::field::Found<'a>) {
-                _ = &found;
+            fn collect_refs<'a>(&'a mut self, refs: &mut crate::opcodes::field::FieldRefs<'a>) {
+                _ = &refs;
                 $({
-                    type Is = crate::opcodes::declare::role!($($role)?);
-                    let (name, field) = (stringify!($field), &mut self.$field);
-                    <Is as crate::opcodes::field::Role<$ty>>::find(name, field, found);
+                    type FieldRole = crate::opcodes::declare::role!($($role)?);
+                    let name = stringify!($field);
+                    let field = &mut self.$field;
+                    <FieldRole as crate::opcodes::field::Role<$ty>>::collect_refs(
+                        name, field, refs,
+                    );
                 })*
             }
 
             fn secret(&self) -> Option<&crate::params::SecretParams> {
-                let all: &[Option<&crate::params::SecretParams>] = &[$({
-                    type Is = crate::opcodes::declare::role!($($role)?);
-                    <Is as crate::opcodes::field::Role<$ty>>::secret(&self.$field)
+                let secrets: &[Option<&crate::params::SecretParams>] = &[$({
+                    type FieldRole = crate::opcodes::declare::role!($($role)?);
+                    <FieldRole as crate::opcodes::field::Role<$ty>>::secret(&self.$field)
                 },)*];
-                all.iter().copied().flatten().next()
+                secrets.iter().copied().flatten().next()
             }
 
-            fn described() -> Vec<crate::opcodes::FieldDescription> {
-                vec![$(crate::opcodes::FieldDescription::of::<$ty>(
+            fn describe_fields() -> Vec<crate::opcodes::FieldDescription> {
+                vec![$(crate::opcodes::FieldDescription::new::<$ty>(
                     stringify!($field),
                     concat!($($doc),*),
                     !stringify!($($default)?).is_empty(),
@@ -176,21 +180,24 @@ macro_rules! opcode {
             }
 
             #[cfg(test)]
-            fn smallest() -> serde_json::Map<String, serde_json::Value> {
-                let all: &[(&str, bool, serde_json::Value)] = &[$((
+            fn required_fields() -> serde_json::Map<String, serde_json::Value> {
+                let fields: &[(&str, bool, serde_json::Value)] = &[$((
                     stringify!($field),
-                    crate::opcodes::declare::absent!($ty $(, $default)?).is_none(),
+                    crate::opcodes::declare::default_value!($ty $(, $default)?).is_none(),
                     <$ty as crate::opcodes::field::Field>::sample(),
                 ),)*];
-                let needed = all.iter().filter(|(_, is_needed, _)| *is_needed);
-                needed.map(|(name, _, sample)| ((*name).to_owned(), sample.clone())).collect()
+                let required = fields.iter().filter(|(_, is_required, _)| *is_required);
+                required.map(|(name, _, sample)| ((*name).to_owned(), sample.clone())).collect()
             }
         }
 
         impl $name {
-            fn put_into<M: serde::ser::SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+            fn serialize_fields<M: serde::ser::SerializeMap>(
+                &self,
+                map: &mut M,
+            ) -> Result<(), M::Error> {
                 _ = &map;
-                $(if !crate::opcodes::field::Field::is_silent(&self.$field) {
+                $(if !crate::opcodes::field::Field::is_omitted(&self.$field) {
                     map.serialize_entry(stringify!($field), &self.$field)?;
                 })*
                 Ok(())
@@ -198,29 +205,29 @@ macro_rules! opcode {
         }
 
         impl serde::Serialize for $name {
-            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                let said: &[bool] =
-                    &[$(!crate::opcodes::field::Field::is_silent(&self.$field),)*];
-                let n_said = said.iter().filter(|is_said| **is_said).count();
-                let mut map = to.serialize_map(Some(n_said))?;
-                self.put_into(&mut map)?;
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let present: &[bool] =
+                    &[$(!crate::opcodes::field::Field::is_omitted(&self.$field),)*];
+                let n_present = present.iter().filter(|is_present| **is_present).count();
+                let mut map = serializer.serialize_map(Some(n_present))?;
+                self.serialize_fields(&mut map)?;
                 serde::ser::SerializeMap::end(map)
             }
         }
 
         impl<'de> serde::Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 #[derive(serde::Deserialize)]
                 #[serde(deny_unknown_fields)]
-                struct Given {
+                struct OptionalFields {
                     $(#[serde(default)] $field: Option<$ty>,)*
                 }
-                let given = Given::deserialize(from)?;
-                _ = &given;
+                let optional = OptionalFields::deserialize(deserializer)?;
+                _ = &optional;
                 Ok(Self {
-                    $($field: given
+                    $($field: optional
                         .$field
-                        .or(crate::opcodes::declare::absent!($ty $(, $default)?))
+                        .or(crate::opcodes::declare::default_value!($ty $(, $default)?))
                         .ok_or_else(|| serde::de::Error::missing_field(stringify!($field)))?,)*
                 })
             }
@@ -239,15 +246,15 @@ macro_rules! role {
 }
 
 /// The default value of a field, or `None` if the field is required.
-macro_rules! absent {
+macro_rules! default_value {
     ($ty:ty) => {
-        <$ty as crate::opcodes::field::Field>::absent()
+        <$ty as crate::opcodes::field::Field>::default_value()
     };
     ($ty:ty, $default:expr) => {
         Some::<$ty>($default)
     };
 }
 
-pub(super) use absent;
+pub(super) use default_value;
 pub(super) use opcode;
 pub(super) use role;

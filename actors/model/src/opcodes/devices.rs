@@ -161,14 +161,14 @@ impl NicRequest {
 
     /// Applies the requested parameters to the `current` overrides of a NIC.
     #[must_use]
-    pub fn nicparams_over(&self, own: &NicOverrides) -> NicOverrides {
-        let text = |given: &Option<String>, own: &Option<String>| {
-            given.clone().or_else(|| own.clone()).filter(|text| text != PARAMETER_DEFAULT)
+    pub fn nicparams_over(&self, current: &NicOverrides) -> NicOverrides {
+        let merge = |requested: &Option<String>, current: &Option<String>| {
+            requested.clone().or_else(|| current.clone()).filter(|text| text != PARAMETER_DEFAULT)
         };
         NicOverrides {
-            mode: self.mode.map_or(own.mode, OrDefault::own),
-            link: text(&self.link, &own.link),
-            vlan: text(&self.vlan, &own.vlan),
+            mode: self.mode.map_or(current.mode, OrDefault::own),
+            link: merge(&self.link, &current.link),
+            vlan: merge(&self.vlan, &current.vlan),
         }
     }
 
@@ -250,16 +250,16 @@ pub struct DeviceChange<V> {
 }
 
 impl<V: Serialize> Serialize for DeviceChange<V> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Deserialization goes through JSON values, which have no bytes, so UUIDs must be strings.
         let values = serde_json::to_value(&self.values).map_err(serde::ser::Error::custom)?;
-        (&self.action, &self.device, values).serialize(to)
+        (&self.action, &self.device, values).serialize(serializer)
     }
 }
 
 impl<'de, V: DeserializeOwned> Deserialize<'de> for DeviceChange<V> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let parts = Vec::<Value>::deserialize(from)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let parts = Vec::<Value>::deserialize(deserializer)?;
         let (action, device, values) = match parts.as_slice() {
             [action, device, values] => {
                 (DeviceAction::deserialize(action), DeviceRef::read(device), values)
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_survives_the_log() {
+    fn a_change_round_trips_through_the_wire_encoding() {
         let values = json!({ "ip": "pool", "network": "none", "mode": "default" });
         for values in [values, json!({ "ip": "2001:db8::1", "mode": "routed" })] {
             let change: DeviceChange<NicRequest> =

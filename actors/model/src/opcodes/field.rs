@@ -35,12 +35,12 @@ pub(super) trait Field: Serialize + DeserializeOwned {
     fn expected() -> String;
 
     /// The default value; `None` if a field of this type is required.
-    fn absent() -> Option<Self> {
+    fn default_value() -> Option<Self> {
         None
     }
 
     /// Whether this value is left out when the opcode is serialized.
-    fn is_silent(&self) -> bool {
+    fn is_omitted(&self) -> bool {
         false
     }
 
@@ -49,10 +49,10 @@ pub(super) trait Field: Serialize + DeserializeOwned {
 }
 
 macro_rules! fields {
-    ($($ty:ty: $expected:literal, such as $sample:tt $(, else $absent:expr)?;)*) => { $(
+    ($($ty:ty: $expected:literal, such as $sample:tt $(, else $default:expr)?;)*) => { $(
         impl Field for $ty {
             fn expected() -> String { $expected.to_owned() }
-            $(fn absent() -> Option<Self> { Some($absent) })?
+            $(fn default_value() -> Option<Self> { Some($default) })?
             fn sample() -> Value { serde_json::json!($sample) }
         }
     )* };
@@ -129,11 +129,11 @@ impl<T: Field> Field for Option<T> {
         T::expected()
     }
 
-    fn absent() -> Option<Self> {
+    fn default_value() -> Option<Self> {
         Some(None)
     }
 
-    fn is_silent(&self) -> bool {
+    fn is_omitted(&self) -> bool {
         self.is_none()
     }
 
@@ -147,7 +147,7 @@ impl<T: Field> Field for Vec<T> {
         format!("a list, each element {}", T::expected())
     }
 
-    fn absent() -> Option<Self> {
+    fn default_value() -> Option<Self> {
         Some(Self::new())
     }
 
@@ -161,7 +161,7 @@ impl<T: Field> Field for BTreeMap<String, T> {
         format!("an object, each value {}", T::expected())
     }
 
-    fn absent() -> Option<Self> {
+    fn default_value() -> Option<Self> {
         Some(Self::new())
     }
 
@@ -172,7 +172,7 @@ impl<T: Field> Field for BTreeMap<String, T> {
 
 /// References to the fields of an opcode that need special handling.
 #[derive(Default)]
-pub(super) struct Found<'a> {
+pub(super) struct FieldRefs<'a> {
     /// Names of existing nodes, each with the name of its field.
     pub(super) nodes: Vec<(&'static str, &'a mut NodeName)>,
     /// Names of existing instances, each with the name of its field.
@@ -191,7 +191,7 @@ pub(super) trait Role<T: Field> {
     }
 
     /// Adds references to the names or confidential parameters in the field.
-    fn find<'a>(_name: &'static str, _value: &'a mut T, _found: &mut Found<'a>) {}
+    fn collect_refs<'a>(_name: &'static str, _value: &'a mut T, _refs: &mut FieldRefs<'a>) {}
 
     /// The secret parameters in the field.
     fn secret(_value: &T) -> Option<&SecretParams> {
@@ -230,8 +230,8 @@ impl Role<InstanceName> for Existing {
         fields.existing_instance(name)
     }
 
-    fn find<'a>(name: &'static str, value: &'a mut InstanceName, found: &mut Found<'a>) {
-        found.instances.push((name, value));
+    fn collect_refs<'a>(name: &'static str, value: &'a mut InstanceName, refs: &mut FieldRefs<'a>) {
+        refs.instances.push((name, value));
     }
 }
 
@@ -243,8 +243,8 @@ impl Role<NodeName> for Existing {
         fields.existing_node(name)
     }
 
-    fn find<'a>(name: &'static str, value: &'a mut NodeName, found: &mut Found<'a>) {
-        found.nodes.push((name, value));
+    fn collect_refs<'a>(name: &'static str, value: &'a mut NodeName, refs: &mut FieldRefs<'a>) {
+        refs.nodes.push((name, value));
     }
 }
 
@@ -256,14 +256,22 @@ impl Role<Option<NodeName>> for Existing {
         fields.existing_node(name).map(Some)
     }
 
-    fn find<'a>(name: &'static str, value: &'a mut Option<NodeName>, found: &mut Found<'a>) {
-        found.nodes.extend(value.iter_mut().map(|node| (name, node)));
+    fn collect_refs<'a>(
+        name: &'static str,
+        value: &'a mut Option<NodeName>,
+        refs: &mut FieldRefs<'a>,
+    ) {
+        refs.nodes.extend(value.iter_mut().map(|node| (name, node)));
     }
 }
 
 impl Role<Vec<InstanceName>> for Existing {
-    fn find<'a>(name: &'static str, value: &'a mut Vec<InstanceName>, found: &mut Found<'a>) {
-        found.instances.extend(value.iter_mut().map(|instance| (name, instance)));
+    fn collect_refs<'a>(
+        name: &'static str,
+        value: &'a mut Vec<InstanceName>,
+        refs: &mut FieldRefs<'a>,
+    ) {
+        refs.instances.extend(value.iter_mut().map(|instance| (name, instance)));
     }
 }
 
@@ -275,8 +283,12 @@ impl Role<Vec<NodeName>> for Existing {
         fields.existing_nodes(name).map(Some)
     }
 
-    fn find<'a>(name: &'static str, value: &'a mut Vec<NodeName>, found: &mut Found<'a>) {
-        found.nodes.extend(value.iter_mut().map(|node| (name, node)));
+    fn collect_refs<'a>(
+        name: &'static str,
+        value: &'a mut Vec<NodeName>,
+        refs: &mut FieldRefs<'a>,
+    ) {
+        refs.nodes.extend(value.iter_mut().map(|node| (name, node)));
     }
 }
 
@@ -285,13 +297,13 @@ impl Role<BackendOverrides> for Typed {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<BackendOverrides>, OpJsonError> {
-        let mut over = BackendOverrides::default();
+        let mut overrides = BackendOverrides::default();
         fields.parameters(name, |name, text| match name {
             // The old name from before there were `minmem` and `maxmem`.
-            "memory" => over.set("minmem", text).and_then(|()| over.set("maxmem", text)),
-            _ => over.set(name, text),
+            "memory" => overrides.set("minmem", text).and_then(|()| overrides.set("maxmem", text)),
+            _ => overrides.set(name, text),
         })?;
-        Ok(Some(over))
+        Ok(Some(overrides))
     }
 }
 
@@ -329,9 +341,10 @@ impl Role<Option<BTreeMap<String, ByTemplate>>> for Typed {
         fields: &mut GanetiFields,
         name: &'static str,
     ) -> Result<Option<Option<BTreeMap<String, ByTemplate>>>, OpJsonError> {
-        let all = fields.take(name);
-        let groups = |value: &_| fields.each(name, value, |it| fields.typed(name, it));
-        all.map(|all| fields.each(name, &all, groups)).transpose().map(Some)
+        let Some(by_os) = fields.take(name) else { return Ok(Some(None)) };
+        let by_hypervisor =
+            |value: &_| fields.each(name, value, |params| fields.typed(name, params));
+        Ok(Some(Some(fields.each(name, &by_os, by_hypervisor)?)))
     }
 }
 
@@ -343,10 +356,16 @@ impl Role<Vec<InstanceCreate>> for Nested {
         fields.creations(name).map(Some)
     }
 
-    fn find<'a>(_: &'static str, value: &'a mut Vec<InstanceCreate>, found: &mut Found<'a>) {
-        value.iter_mut().for_each(|op| super::declare::Parameters::find(op, found));
-        // Only an opcode of its own can have sealed parameters; the logical unit refuses these.
-        found.secret = None;
+    fn collect_refs<'a>(
+        _: &'static str,
+        value: &'a mut Vec<InstanceCreate>,
+        refs: &mut FieldRefs<'a>,
+    ) {
+        for op in value {
+            super::declare::Parameters::collect_refs(op, refs);
+        }
+        // Only a top-level opcode can have sealed parameters; the logical unit refuses these.
+        refs.secret = None;
     }
 }
 
@@ -358,8 +377,8 @@ impl Role<PrivateParams> for Private {
         fields.hidden(name)
     }
 
-    fn find<'a>(_: &'static str, value: &'a mut PrivateParams, found: &mut Found<'a>) {
-        found.private.push(value);
+    fn collect_refs<'a>(_: &'static str, value: &'a mut PrivateParams, refs: &mut FieldRefs<'a>) {
+        refs.private.push(value);
     }
 }
 
@@ -370,8 +389,8 @@ impl Role<ByOs> for Private {
         fields.hidden_by_os(name).map(Some)
     }
 
-    fn find<'a>(_: &'static str, value: &'a mut ByOs, found: &mut Found<'a>) {
-        found.private.extend(value.iter_mut().flat_map(BTreeMap::values_mut));
+    fn collect_refs<'a>(_: &'static str, value: &'a mut ByOs, refs: &mut FieldRefs<'a>) {
+        refs.private.extend(value.iter_mut().flat_map(BTreeMap::values_mut));
     }
 }
 
@@ -383,8 +402,8 @@ impl Role<SecretParams> for Secret {
         Ok(fields.hidden(name)?.map(SecretParams::from))
     }
 
-    fn find<'a>(_: &'static str, value: &'a mut SecretParams, found: &mut Found<'a>) {
-        found.secret = Some(value);
+    fn collect_refs<'a>(_: &'static str, value: &'a mut SecretParams, refs: &mut FieldRefs<'a>) {
+        refs.secret = Some(value);
     }
 
     fn secret(value: &SecretParams) -> Option<&SecretParams> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::declare::Lacking;
+use super::declare::UnsupportedField;
 use super::field::Field;
 use super::request::id_field;
 use super::{
@@ -50,12 +50,7 @@ pub enum OpJsonError {
     },
     /// A required field is missing.
     #[error("{op_id} needs field {field:?}")]
-    Missing {
-        /// The opcode.
-        op_id: &'static str,
-        /// The field.
-        field: &'static str,
-    },
+    Missing { op_id: &'static str, field: &'static str },
     /// A value has the wrong type or is out of range.
     #[error("field {field:?} of {op_id}: {value} is not {expected}")]
     BadValue {
@@ -84,7 +79,7 @@ const SHOWN_CHARS_MAX: usize = 80;
 fn shown(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((at, _)) => format!("{}...", &text[..at]),
+        Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
     }
 }
@@ -127,7 +122,7 @@ impl GanetiFields {
     pub(super) fn optional<T: Field>(&mut self, field: &'static str) -> Read<Option<T>> {
         let Some(value) = self.take(field) else { return Ok(None) };
         match T::deserialize(&value) {
-            Ok(read) => Ok(Some(read)),
+            Ok(parsed) => Ok(Some(parsed)),
             // Include serde's error, which says which part is wrong.
             Err(error) if value.is_array() || value.is_object() => {
                 Err(self.bad(field, &value, format!("{}: {error}", T::expected())))
@@ -136,22 +131,22 @@ impl GanetiFields {
         }
     }
 
-    pub(super) fn needed<T>(&self, field: &'static str, read: Option<T>) -> Read<T> {
-        read.ok_or(OpJsonError::Missing { op_id: self.op_id, field })
+    pub(super) fn require<T>(&self, field: &'static str, value: Option<T>) -> Read<T> {
+        value.ok_or(OpJsonError::Missing { op_id: self.op_id, field })
     }
 
     /// Checks that unsupported fields are missing or have a value that Gantry can honor.
-    pub(super) fn check_lacking(&mut self, lacking: Vec<Lacking>) -> Read<()> {
-        for Lacking { name, value, either } in lacking {
-            let Some(given) = self.take(name) else { continue };
-            if either && type_of(&given) != type_of(&value) {
-                return Err(self.bad(name, &given, type_of(&value)));
+    pub(super) fn check_unsupported(&mut self, unsupported: Vec<UnsupportedField>) -> Read<()> {
+        for UnsupportedField { name, value, accepts_any } in unsupported {
+            let Some(actual) = self.take(name) else { continue };
+            if accepts_any && type_of(&actual) != type_of(&value) {
+                return Err(self.bad(name, &actual, type_of(&value)));
             }
-            if !either && given != value {
+            if !accepts_any && actual != value {
                 return Err(OpJsonError::NotAvailable {
                     op_id: self.op_id,
                     field: name,
-                    value: shown(&given),
+                    value: shown(&actual),
                     only: value.to_string(),
                 });
             }
@@ -190,7 +185,7 @@ impl GanetiFields {
         field: &'static str,
     ) -> Read<Option<BTreeMap<String, BTreeMap<String, String>>>> {
         let Some(value) = self.take(field) else { return Ok(None) };
-        self.each(field, &value, |one| self.typed(field, one)).map(Some)
+        self.each(field, &value, |group| self.typed(field, group)).map(Some)
     }
 
     /// Reads each value of an object of objects.
@@ -203,24 +198,30 @@ impl GanetiFields {
         let Value::Object(groups) = value else {
             return Err(self.bad(field, value, "an object of objects of parameters"));
         };
-        groups.iter().map(|(name, one)| Ok((name.clone(), read(one)?))).collect()
+        groups.iter().map(|(name, group)| Ok((name.clone(), read(group)?))).collect()
     }
 
     /// A list of `OP_INSTANCE_CREATE` opcodes, in which `OP_ID` may be left out.
     pub(super) fn creations(&mut self, field: &'static str) -> Read<Vec<InstanceCreate>> {
         const OP_ID: &str = "OP_INSTANCE_CREATE";
         let value = self.take(field).unwrap_or_else(|| Value::Array(Vec::new()));
-        let refuse = |value: &Value| self.bad(field, value, format!("a list of {OP_ID}"));
-        let creation = |one: &Value| {
-            let mut given = one.as_object().ok_or_else(|| refuse(&type_of(one).into()))?.clone();
-            let op_id = given.entry("OP_ID").or_insert_with(|| OP_ID.into()).clone();
-            match (op_id == OP_ID).then(|| OpRequest::from_ganeti(&given.into())).transpose()? {
-                Some(OpRequest { op: OpCode::InstanceCreate(op), .. }) => Ok(op),
-                _ => Err(refuse(&op_id)),
+        let invalid = |value: &Value| self.bad(field, value, format!("a list of {OP_ID}"));
+        let parse = |element: &Value| {
+            let Some(object) = element.as_object() else {
+                return Err(invalid(&type_of(element).into()));
+            };
+            let mut object = object.clone();
+            let op_id = object.entry("OP_ID").or_insert_with(|| OP_ID.into()).clone();
+            if op_id != OP_ID {
+                return Err(invalid(&op_id));
+            }
+            match OpRequest::from_ganeti(&object.into())?.op {
+                OpCode::InstanceCreate(op) => Ok(op),
+                _ => Err(invalid(&op_id)),
             }
         };
-        let list = value.as_array().ok_or_else(|| refuse(&type_of(&value).into()))?;
-        list.iter().map(creation).collect()
+        let list = value.as_array().ok_or_else(|| invalid(&type_of(&value).into()))?;
+        list.iter().map(parse).collect()
     }
 
     /// Converts an object of scalar parameters to text. `null` becomes [`PARAMETER_DEFAULT`].
@@ -229,31 +230,31 @@ impl GanetiFields {
         field: &'static str,
         value: &Value,
     ) -> Read<BTreeMap<String, String>> {
-        let Value::Object(given) = value else {
+        let Value::Object(params) = value else {
             return Err(self.bad(field, value, "an object of parameters"));
         };
-        let typed = |(name, one): (&String, &Value)| {
-            let text = match one {
+        let to_text = |(name, param): (&String, &Value)| {
+            let text = match param {
                 Value::Null => PARAMETER_DEFAULT.to_owned(),
                 Value::String(text) => text.clone(),
-                Value::Bool(_) | Value::Number(_) => one.to_string(),
+                Value::Bool(_) | Value::Number(_) => param.to_string(),
                 Value::Array(_) | Value::Object(_) => {
-                    return Err(self.bad(field, one, format!("a value of parameter {name:?}")));
+                    return Err(self.bad(field, param, format!("a value of parameter {name:?}")));
                 }
             };
             Ok((name.clone(), text))
         };
-        given.iter().map(typed).collect()
+        params.iter().map(to_text).collect()
     }
 
     /// Parameters with their JSON types, by name, skipping `null` and `default`.
     pub(super) fn given_parameters(&mut self, field: &'static str) -> Read<Option<GivenParams>> {
         let Some(mut value) = self.take(field) else { return Ok(None) };
-        if let Value::Object(given) = &mut value {
-            given.retain(|_, one| !one.is_null() && one != PARAMETER_DEFAULT);
+        if let Value::Object(params) = &mut value {
+            params.retain(|_, param| !param.is_null() && param != PARAMETER_DEFAULT);
         }
         match GivenParams::deserialize_value(&value) {
-            Some(given) => Ok(Some(given)),
+            Some(params) => Ok(Some(params)),
             None => Err(self.bad(field, &value, GivenParams::expected())),
         }
     }
@@ -261,25 +262,27 @@ impl GanetiFields {
     /// Private parameters. Redacted values are refused, so that a displayed opcode cannot be
     /// resubmitted with placeholders instead of its values.
     pub(super) fn hidden(&mut self, field: &'static str) -> Read<Option<PrivateParams>> {
-        let read: Option<PrivateParams> = self.optional(field)?;
-        self.refuse_redacted(field, read.iter()).map(|()| read)
+        let params: Option<PrivateParams> = self.optional(field)?;
+        self.refuse_redacted(field, params.iter())?;
+        Ok(params)
     }
 
     /// Private parameters, by OS.
     pub(super) fn hidden_by_os(
         &mut self,
         field: &'static str,
-    ) -> Read<Option<std::collections::BTreeMap<String, PrivateParams>>> {
-        let read: Option<std::collections::BTreeMap<_, _>> = self.optional(field)?;
-        self.refuse_redacted(field, read.iter().flat_map(|it| it.values())).map(|()| read)
+    ) -> Read<Option<BTreeMap<String, PrivateParams>>> {
+        let by_os: Option<BTreeMap<String, PrivateParams>> = self.optional(field)?;
+        self.refuse_redacted(field, by_os.iter().flat_map(BTreeMap::values))?;
+        Ok(by_os)
     }
 
     fn refuse_redacted<'a>(
         &self,
         field: &'static str,
-        mut all: impl Iterator<Item = &'a PrivateParams>,
+        mut params: impl Iterator<Item = &'a PrivateParams>,
     ) -> Read<()> {
-        if all.any(PrivateParams::is_redacted) {
+        if params.any(PrivateParams::is_redacted) {
             Err(self.bad(field, &REDACTED.into(), "the value, which was taken out"))
         } else {
             Ok(())
@@ -303,7 +306,7 @@ impl GanetiFields {
             let uuid = InstanceUuid::deserialize_value(&value);
             let uuid =
                 uuid.ok_or_else(|| self.bad(id_field(field), &value, "the id of an instance"))?;
-            let name = self.needed(field, name.clone())?;
+            let name = self.require(field, name.clone())?;
             self.expected.push(Expected::Instance { name, uuid });
         }
         Ok(name)
@@ -333,8 +336,8 @@ impl GanetiFields {
         }
         if names.len() != ids.len() {
             let expected = format!("one id for each of the {} names in {field:?}", names.len());
-            let given: Vec<String> = ids.iter().map(ToString::to_string).collect();
-            return Err(self.bad(uuid_field, &given.into(), expected));
+            let texts: Vec<String> = ids.iter().map(ToString::to_string).collect();
+            return Err(self.bad(uuid_field, &texts.into(), expected));
         }
         let pairs = names.iter().cloned().zip(ids);
         self.expected.extend(pairs.map(|(name, uuid)| Expected::Node { name, uuid }));
@@ -346,9 +349,9 @@ impl GanetiFields {
         let dry_run = self.optional("dry_run")?.unwrap_or_default();
         let priority = match self.take("priority") {
             Some(value) => {
-                let read = i8::deserialize_value(&value);
-                let read = read.filter(|priority| PRIORITIES_SUBMITTED.contains(priority));
-                read.ok_or_else(|| self.bad("priority", &value, "-10, 0 or 10"))?
+                let parsed = i8::deserialize_value(&value);
+                let parsed = parsed.filter(|priority| PRIORITIES_SUBMITTED.contains(priority));
+                parsed.ok_or_else(|| self.bad("priority", &value, "-10, 0 or 10"))?
             }
             None => 0,
         };
@@ -424,13 +427,13 @@ fn dependency(value: &Value) -> Option<Dependency> {
 }
 
 fn reasons(value: &Value) -> Option<Vec<Reason>> {
-    let one = |value: &Value| {
+    let parse_entry = |value: &Value| {
         let [source, text, at_ns] = value.as_array()?.as_slice() else { return None };
         let source = source.as_str()?.to_owned();
         let text = text.as_str()?.to_owned();
         Some(Reason { source, text, at_ns: at_ns.as_u64()? })
     };
-    value.as_array()?.iter().map(one).collect()
+    value.as_array()?.iter().map(parse_entry).collect()
 }
 
 impl OpRequest {
@@ -463,9 +466,7 @@ impl OpRequest {
             given.insert("hotplug".to_owned(), Value::Bool(true));
         }
         let op_id = *known;
-        let known = Vec::new();
-        let expected = Vec::new();
-        let mut fields = GanetiFields { op_id, given, known, expected };
+        let mut fields = GanetiFields { op_id, given, known: Vec::new(), expected: Vec::new() };
         let op = OpCode::read(op_id, &mut fields)?;
         let common = fields.common()?;
         fields.end()?;

@@ -48,13 +48,15 @@ impl GroupSetParams {
     /// Changes nothing yet.
     #[must_use]
     pub fn new(group_name: GroupName) -> Self {
-        let alloc_policy = None;
-        let ndparams = None;
-        let diskparams = None;
-        let hv_state = None;
-        let disk_state = None;
-        let ipolicy = None;
-        Self { group_name, alloc_policy, ndparams, diskparams, hv_state, disk_state, ipolicy }
+        Self {
+            group_name,
+            alloc_policy: None,
+            ndparams: None,
+            diskparams: None,
+            hv_state: None,
+            disk_state: None,
+            ipolicy: None,
+        }
     }
 }
 

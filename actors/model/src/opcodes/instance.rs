@@ -467,8 +467,8 @@ impl InstanceSetParams {
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, .. } = *self;
-        let none = Self::new(self.instance_name.clone());
-        *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, ..none }
+        let empty = Self::new(self.instance_name.clone());
+        *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, ..empty }
     }
 }
 

@@ -33,7 +33,7 @@ pub use cluster::{
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
 pub use declare::FieldDescription;
-use declare::{Lacking, Parameters};
+use declare::{Parameters, UnsupportedField};
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
@@ -44,7 +44,7 @@ pub use disks::{
     InstanceResolveSplitBrain, InstanceRevertSnapshot, InstanceTakeSnapshot, RecreatedDisk,
     RecreatedValues, ReplaceMode,
 };
-use field::Found;
+use field::FieldRefs;
 use ganeti_json::GanetiFields;
 pub use ganeti_json::OpJsonError;
 pub use group::{
@@ -170,23 +170,23 @@ macro_rules! opcodes {
             }
 
             /// The fields of Ganeti's opcode that Gantry does not support.
-            fn lacking(&self) -> Vec<Lacking> {
+            fn unsupported_fields(&self) -> Vec<UnsupportedField> {
                 match self {
-                    $(Self::$name(_) => <$name as Parameters>::lacking(),)*
+                    $(Self::$name(_) => <$name as Parameters>::unsupported_fields(),)*
                     #[cfg(feature = "next-version")]
-                    Self::$next(_) => <$next as Parameters>::lacking(),
+                    Self::$next(_) => <$next as Parameters>::unsupported_fields(),
                 }
             }
 
             /// References to the object names and confidential parameters in the opcode.
-            fn found(&mut self) -> Found<'_> {
-                let mut found = Found::default();
+            fn field_refs(&mut self) -> FieldRefs<'_> {
+                let mut refs = FieldRefs::default();
                 match self {
-                    $(Self::$name(op) => Parameters::find(op, &mut found),)*
+                    $(Self::$name(op) => Parameters::collect_refs(op, &mut refs),)*
                     #[cfg(feature = "next-version")]
-                    Self::$next(op) => Parameters::find(op, &mut found),
+                    Self::$next(op) => Parameters::collect_refs(op, &mut refs),
                 }
-                found
+                refs
             }
 
             fn secret_params(&self) -> Option<&SecretParams> {
@@ -199,9 +199,9 @@ macro_rules! opcodes {
 
             /// Describes the fields of the opcode `op_id`, without the common ones.
             #[must_use]
-            pub fn described(op_id: &str) -> Vec<FieldDescription> {
+            pub fn describe_fields(op_id: &str) -> Vec<FieldDescription> {
                 match op_id {
-                    $($op_id => <$name as Parameters>::described(),)*
+                    $($op_id => <$name as Parameters>::describe_fields(),)*
                     _ => Vec::new(),
                 }
             }
@@ -211,7 +211,7 @@ macro_rules! opcodes {
                 match op_id {
                     $($op_id => {
                         let op = <$name as Parameters>::read(fields)?;
-                        fields.check_lacking(<$name as Parameters>::lacking())?;
+                        fields.check_unsupported(<$name as Parameters>::unsupported_fields())?;
                         Ok(Self::$name(op))
                     })*
                     other => unreachable!("{other} is not in the table"),
@@ -220,13 +220,13 @@ macro_rules! opcodes {
 
             /// A document for each opcode, with only the required fields.
             #[cfg(test)]
-            fn smallest() -> Vec<Value> {
-                let all = [$(($op_id, <$name as Parameters>::smallest()),)*];
+            fn minimal_documents() -> Vec<Value> {
+                let opcodes = [$(($op_id, <$name as Parameters>::required_fields()),)*];
                 let document = |(op_id, mut fields): (&str, Map<String, Value>)| {
                     fields.insert("OP_ID".to_owned(), json!(op_id));
                     Value::Object(fields)
                 };
-                all.into_iter().map(document).collect()
+                opcodes.into_iter().map(document).collect()
             }
 
             /// The text after the name in a job's summary.
@@ -477,10 +477,10 @@ impl OpCode {
     /// The names of existing objects in the opcode. Objects that it will create are not included.
     #[must_use]
     pub fn named(&mut self) -> Named<'_> {
-        let found = self.found();
+        let refs = self.field_refs();
         Named {
-            nodes: found.nodes.into_iter().map(|(_, name)| name).collect(),
-            instances: found.instances.into_iter().map(|(_, name)| name).collect(),
+            nodes: refs.nodes.into_iter().map(|(_, name)| name).collect(),
+            instances: refs.instances.into_iter().map(|(_, name)| name).collect(),
         }
     }
 
@@ -488,15 +488,15 @@ impl OpCode {
     pub fn redact(&mut self) {
         // Nested secrets are refused, but a gateway records a request before it knows that.
         if let Self::InstanceMultiAlloc(batch) = self {
-            for secret in batch.instances.iter_mut().map(|it| &mut it.osparams_secret) {
+            for secret in batch.instances.iter_mut().map(|create| &mut create.osparams_secret) {
                 *secret = secret.redacted().into();
             }
         }
-        let found = self.found();
-        for private in found.private {
+        let refs = self.field_refs();
+        for private in refs.private {
             *private = private.redacted();
         }
-        if let Some(secret @ SecretParams::Given(_)) = found.secret {
+        if let Some(secret @ SecretParams::Given(_)) = refs.secret {
             *secret = secret.redacted().into();
         }
     }
@@ -509,12 +509,12 @@ impl OpCode {
 
     /// The opcode's private parameters, and the secrets of a move between clusters.
     pub fn private_mut(&mut self) -> Vec<&mut crate::params::PrivateParams> {
-        self.found().private
+        self.field_refs().private
     }
 
     /// The opcode's secret parameters, if it has such a field.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
-        self.found().secret
+        self.field_refs().secret
     }
 
     /// As in job lists: `INSTANCE_STARTUP(web1)`.
@@ -554,8 +554,8 @@ mod tests {
 
     #[test]
     fn op_ids_and_stems_are_unique() {
-        for (i, (op_id, stem)) in OpCode::ALL.iter().enumerate() {
-            for (other_id, other_stem) in &OpCode::ALL[..i] {
+        for (index, (op_id, stem)) in OpCode::ALL.iter().enumerate() {
+            for (other_id, other_stem) in &OpCode::ALL[..index] {
                 assert!(op_id != other_id && stem != other_stem);
             }
         }

@@ -70,19 +70,9 @@ pub enum Expected {
     /// An instance's primary node is in the group that permits the user to operate it.
     InGroup { instance: InstanceName, group: String },
     /// The instance with this name has this UUID.
-    Instance {
-        /// Its name.
-        name: InstanceName,
-        /// Its id.
-        uuid: InstanceUuid,
-    },
-    /// Of a node.
-    Node {
-        /// Its name.
-        name: NodeName,
-        /// Its id.
-        uuid: NodeUuid,
-    },
+    Instance { name: InstanceName, uuid: InstanceUuid },
+    /// The node with this name has this UUID.
+    Node { name: NodeName, uuid: NodeUuid },
 }
 
 /// The parameters that all opcodes have.
@@ -129,14 +119,16 @@ impl OpRequest {
             };
             fields.insert(field.to_owned(), json!(secret.redacted()));
         }
-        let lacking = op.lacking().into_iter().filter(|lacking| !lacking.value.is_null());
-        fields.extend(lacking.map(|lacking| (lacking.name.to_owned(), lacking.value)));
+        let unsupported =
+            op.unsupported_fields().into_iter().filter(|field| !field.value.is_null());
+        fields.extend(unsupported.map(|field| (field.name.to_owned(), field.value)));
         let OpCommon { dry_run, priority, depends, comment, reason, debug_level, expected } =
             &self.common;
         let depends: Vec<Value> = depends
             .iter()
             .map(|dependency| {
-                let states: Vec<&str> = dependency.states.iter().map(|s| s.as_str()).collect();
+                let states: Vec<&str> =
+                    dependency.states.iter().map(|status| status.as_str()).collect();
                 match dependency.back {
                     Some(back) => json!([-i64::from(back), states]),
                     None => json!([dependency.job, states]),
@@ -153,26 +145,24 @@ impl OpRequest {
         fields.insert("dry_run".to_owned(), json!(dry_run));
         fields.insert("priority".to_owned(), json!(priority));
         fields.insert("reason".to_owned(), Value::Array(reason));
-        let found = op.found();
+        let refs = op.field_refs();
         for expected in expected {
             let (field, uuid) = match expected {
-                Expected::Instance { name, uuid } => {
-                    (field_of(&found.instances, name), json!(uuid))
-                }
+                Expected::Instance { name, uuid } => (field_of(&refs.instances, name), json!(uuid)),
                 Expected::PrimaryOut { .. }
                 | Expected::Serial { .. }
                 | Expected::Tagged { .. }
                 | Expected::InGroup { .. } => continue,
-                Expected::Node { name, uuid } => (field_of(&found.nodes, name), json!(uuid)),
+                Expected::Node { name, uuid } => (field_of(&refs.nodes, name), json!(uuid)),
             };
-            let Some(twin) = field.and_then(twin_of) else { continue };
-            match fields.get_mut(twin) {
+            let Some(uuid_field) = field.and_then(twin_of) else { continue };
+            match fields.get_mut(uuid_field) {
                 Some(Value::Array(uuids)) => uuids.push(uuid),
-                _ if twin.ends_with('s') => {
-                    fields.insert(twin.to_owned(), Value::Array(vec![uuid]));
+                _ if uuid_field.ends_with('s') => {
+                    fields.insert(uuid_field.to_owned(), Value::Array(vec![uuid]));
                 }
                 _ => {
-                    fields.insert(twin.to_owned(), uuid);
+                    fields.insert(uuid_field.to_owned(), uuid);
                 }
             }
         }
@@ -185,13 +175,13 @@ fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<
 }
 
 /// Ganeti's UUID field that belongs to the name field `name_field`. Panics if there is none.
-pub(super) fn id_field(named: &str) -> &'static str {
-    twin_of(named).expect("only fields with such a twin are read with their ids")
+pub(super) fn id_field(name_field: &str) -> &'static str {
+    twin_of(name_field).expect("only fields that have a UUID field are read with their UUIDs")
 }
 
 /// Ganeti's UUID field that belongs to `name_field`, if there is one.
-fn twin_of(named: &str) -> Option<&'static str> {
-    Some(match named {
+fn twin_of(name_field: &str) -> Option<&'static str> {
+    Some(match name_field {
         "instance_name" => "instance_uuid",
         "node_name" => "node_uuid",
         "keep_node" => "keep_node_uuid",
@@ -209,8 +199,8 @@ fn twin_of(named: &str) -> Option<&'static str> {
 /// The fields of an opcode, which is encoded as `{"OP_ID": {parameters}}`.
 fn encoded(op: &OpCode) -> Map<String, Value> {
     match serde_json::to_value(op).expect("opcodes are plain values") {
-        Value::Object(mut one) => match one.remove(op.op_id()) {
-            Some(Value::Object(own)) => own,
+        Value::Object(mut wrapper) => match wrapper.remove(op.op_id()) {
+            Some(Value::Object(fields)) => fields,
             _ => Map::new(),
         },
         _ => Map::new(),

@@ -47,8 +47,8 @@ macro_rules! list_struct {
         }
 
         impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                let ($($field,)*) = Deserialize::deserialize(from)?;
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let ($($field,)*) = Deserialize::deserialize(deserializer)?;
                 Ok(Self { $($field,)* })
             }
         }
@@ -294,7 +294,7 @@ mod tests {
     use crate::opcodes::{InstanceRename, OobCommand};
 
     #[test]
-    fn out_of_band_reports_keep_ganetis_shape() {
+    fn out_of_band_reports_keep_ganetis_format() {
         let stored = json!([
             [[0, "node1"], [0, { "powered": true }]],
             [[0, "node2"], [0, [["fan", "WARNING"]]]],

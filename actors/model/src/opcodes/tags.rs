@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::declare::{FieldDescription, Parameters};
-use super::field::Found;
+use super::field::FieldRefs;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::tags::TagObject;
 
@@ -27,33 +27,33 @@ macro_rules! on_tags {
             fn read(fields: &mut GanetiFields) -> Result<Self, OpJsonError> {
                 let kind: Option<String> = fields.optional("kind")?;
                 let document = json!({
-                    "kind": fields.needed("kind", kind)?,
+                    "kind": fields.require("kind", kind)?,
                     "name": fields.optional::<String>("name")?,
                 });
                 let expected = "a kind of object that can have tags, with its name in \"name\"";
                 let object = fields.object("kind", document, expected)?;
                 let tags = fields.optional("tags")?;
-                Ok(Self { object, tags: fields.needed("tags", tags)? })
+                Ok(Self { object, tags: fields.require("tags", tags)? })
             }
 
-            fn find<'a>(&'a mut self, found: &mut Found<'a>) {
+            fn collect_refs<'a>(&'a mut self, refs: &mut FieldRefs<'a>) {
                 match &mut self.object {
-                    TagObject::Node(name) => found.nodes.push(("name", name)),
-                    TagObject::Instance(name) => found.instances.push(("name", name)),
+                    TagObject::Node(name) => refs.nodes.push(("name", name)),
+                    TagObject::Instance(name) => refs.instances.push(("name", name)),
                     TagObject::Cluster | TagObject::Nodegroup(_) | TagObject::Network(_) => {}
                 }
             }
 
-            fn described() -> Vec<FieldDescription> {
+            fn describe_fields() -> Vec<FieldDescription> {
                 vec![
-                    FieldDescription::of::<String>("kind", KINDS, false),
-                    FieldDescription::of::<String>("name", "Not for the cluster.", true),
-                    FieldDescription::of::<Vec<String>>("tags", "", false),
+                    FieldDescription::new::<String>("kind", KINDS, false),
+                    FieldDescription::new::<String>("name", "Not for the cluster.", true),
+                    FieldDescription::new::<Vec<String>>("tags", "", false),
                 ]
             }
 
             #[cfg(test)]
-            fn smallest() -> serde_json::Map<String, serde_json::Value> {
+            fn required_fields() -> serde_json::Map<String, serde_json::Value> {
                 let document = json!({ "kind": "instance", "name": "web1", "tags": ["a"] });
                 document.as_object().expect("an object").clone()
             }

@@ -41,16 +41,6 @@ macro_rules! backend_parameters {
             }
         }
 
-        impl BackendParams {
-            /// The name of an amount that is zero, which no guest can have.
-            #[must_use]
-            pub fn nothing(&self) -> Option<&'static str> {
-                let amounts =
-                    [("minmem", self.minmem), ("maxmem", self.maxmem), ("vcpus", self.vcpus)];
-                amounts.into_iter().find_map(|(name, amount)| (amount == 0).then_some(name))
-            }
-        }
-
         /// The backend parameters that differ from the defaults.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -134,6 +124,13 @@ pub struct MemoryRangeError {
 }
 
 impl BackendParams {
+    /// The first of `minmem`, `maxmem` and `vcpus` that is zero, which is never valid.
+    #[must_use]
+    pub fn nothing(&self) -> Option<&'static str> {
+        let amounts = [("minmem", self.minmem), ("maxmem", self.maxmem), ("vcpus", self.vcpus)];
+        amounts.into_iter().find_map(|(name, amount)| (amount == 0).then_some(name))
+    }
+
     /// Checks the range of the guest's memory.
     ///
     /// # Errors
@@ -160,9 +157,9 @@ mod tests {
     // covers: P10
     #[test]
     fn overrides_win_over_defaults_and_nothing_else_changes() {
-        let mut over = BackendOverrides::default();
-        over.set("maxmem", "512").expect("valid");
-        let filled = over.over(&BackendParams::default());
+        let mut overrides = BackendOverrides::default();
+        overrides.set("maxmem", "512").expect("valid");
+        let filled = overrides.over(&BackendParams::default());
         assert_eq!(filled.maxmem, 512);
         assert_eq!(filled.vcpus, BackendParams::default().vcpus);
     }

@@ -46,7 +46,7 @@ macro_rules! choices {
 
             /// The inverse of [`Self::as_str`].
             #[must_use]
-            pub fn from_word(word: &str) -> Option<Self> {
+            pub fn from_name(word: &str) -> Option<Self> {
                 match word {
                     $($word => Some(Self::$variant),)*
                     _ => None,
@@ -72,7 +72,7 @@ macro_rules! choices {
 
             fn from_param(value: ParamRef<'_>) -> Option<Self> {
                 match value {
-                    ParamRef::Text(word) => Self::from_word(word),
+                    ParamRef::Text(word) => Self::from_name(word),
                     ParamRef::Flag(_) | ParamRef::Number(_) => None,
                 }
             }

@@ -75,9 +75,12 @@ impl LxcParams {
         let mask = &self.cpu_mask;
         match (CpuMask::parse(mask), vcpus) {
             _ if mask.is_empty() => Ok(()),
-            (Ok(CpuMask::Guest(CpuSet::Some(cpus))), Some(n)) if cpus.len() != n as usize => {
-                let why = format!("has {} processors, but there are {n} virtual CPUs", cpus.len());
-                Err(conflict("cpu_mask", mask, why))
+            (Ok(CpuMask::Guest(CpuSet::Some(cpus))), Some(n_vcpus))
+                if cpus.len() != n_vcpus as usize =>
+            {
+                let reason =
+                    format!("has {} processors, but there are {n_vcpus} virtual CPUs", cpus.len());
+                Err(conflict("cpu_mask", mask, reason))
             }
             (Ok(CpuMask::Guest(CpuSet::Some(_))), _) => Ok(()),
             _ => Err(conflict("cpu_mask", mask, "must be a list such as 0-2,5, or empty")),

@@ -21,7 +21,8 @@ impl CpuSet {
         let mut cpus = Vec::new();
         for piece in text.split(',') {
             let (first, last) = piece.split_once('-').unwrap_or((piece, piece));
-            let (first, last): (u32, u32) = (number(first)?, number(last)?);
+            let first = number(first)?;
+            let last = number(last)?;
             if first > last || last > CPU_MAX {
                 return None;
             }

@@ -35,24 +35,26 @@ impl GivenParams {
     /// # Errors
     /// A [`ParamError`] for the first unknown parameter or invalid value.
     pub fn of(&self, hypervisor: HypervisorKind) -> Result<HvOverrides, ParamError> {
-        let mut over = HvOverrides::none(hypervisor);
-        self.put_into(&mut over)?;
-        Ok(over)
+        let mut overrides = HvOverrides::none(hypervisor);
+        self.put_into(&mut overrides)?;
+        Ok(overrides)
     }
 
     /// Sets these parameters in `overrides`.
     ///
     /// # Errors
     /// See [`GivenParams::of`].
-    pub fn put_into(&self, over: &mut HvOverrides) -> Result<(), ParamError> {
-        let mut all = self.0.iter();
-        all.try_for_each(|(name, value)| over.set(name, &value.as_ref().to_text()))
+    pub fn put_into(&self, overrides: &mut HvOverrides) -> Result<(), ParamError> {
+        for (name, value) in &self.0 {
+            overrides.set(name, &value.as_ref().to_text())?;
+        }
+        Ok(())
     }
 }
 
 impl From<&HvOverrides> for GivenParams {
-    fn from(over: &HvOverrides) -> Self {
-        let values = over.values().into_iter();
+    fn from(overrides: &HvOverrides) -> Self {
+        let values = overrides.values().into_iter();
         Self(values.map(|(name, value)| (name.to_owned(), value.to_value())).collect())
     }
 }
@@ -104,7 +106,7 @@ impl Visitor<'_> for ScalarVisitor {
 #[cfg(feature = "schema")]
 impl schemars::JsonSchema for GivenParams {
     fn schema_name() -> std::borrow::Cow<'static, str> {
-        "GivenParams".into()
+        "RawHvParams".into()
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
@@ -124,11 +126,11 @@ mod tests {
     #[test]
     fn values_keep_their_types_and_are_checked_by_the_hypervisor() {
         let document = json!({ "acpi": false, "cpu_cores": 2, "boot_order": "disk" });
-        let given: GivenParams = serde_json::from_value(document.clone()).expect("scalars");
-        assert_eq!(serde_json::to_value(&given).expect("encodes"), document);
-        let over = given.of(HypervisorKind::Kvm).expect("kvm has them");
-        assert_eq!(GivenParams::from(&over), given);
-        let error = given.of(HypervisorKind::Fake).expect_err("fake does not");
+        let params: GivenParams = serde_json::from_value(document.clone()).expect("scalars");
+        assert_eq!(serde_json::to_value(&params).expect("encodes"), document);
+        let overrides = params.of(HypervisorKind::Kvm).expect("kvm has them");
+        assert_eq!(GivenParams::from(&overrides), params);
+        let error = params.of(HypervisorKind::Fake).expect_err("fake does not");
         assert!(error.to_string().contains("acpi"), "{error}");
         for wrong in [json!({ "a": [1] }), json!({ "a": -1 }), json!({ "a": null }), json!([])] {
             assert!(serde_json::from_value::<GivenParams>(wrong.clone()).is_err(), "{wrong}");

@@ -69,7 +69,7 @@ macro_rules! hypervisors {
             /// The values of one hypervisor's parameters.
             #[must_use]
             pub fn values(&self, kind: HypervisorKind) -> Vec<(&'static str, ParamRef<'_>)> {
-                match kind { $(HypervisorKind::$Kind => named(&self.$field),)* }
+                match kind { $(HypervisorKind::$Kind => named_values(&self.$field),)* }
             }
 
             /// Checks the defaults of each hypervisor, except for rules that need an instance's
@@ -105,17 +105,17 @@ macro_rules! hypervisors {
             #[must_use]
             pub fn over(&self, defaults: &HypervisorDefaults) -> HypervisorDefaults {
                 let mut changed = defaults.clone();
-                $(if let Some(over) = &self.$field {
-                    changed.$field = over.over(&defaults.$field);
+                $(if let Some(overrides) = &self.$field {
+                    changed.$field = overrides.over(&defaults.$field);
                 })*
                 changed
             }
 
             /// Sets the change for one hypervisor, and returns the change that it replaces.
-            pub fn put(&mut self, over: HvOverrides) -> Option<HvOverrides> {
-                match over {
-                    $(HvOverrides::$Kind(over) => {
-                        self.$field.replace(over).map(HvOverrides::$Kind)
+            pub fn put(&mut self, overrides: HvOverrides) -> Option<HvOverrides> {
+                match overrides {
+                    $(HvOverrides::$Kind(overrides) => {
+                        self.$field.replace(overrides).map(HvOverrides::$Kind)
                     })*
                 }
             }
@@ -146,7 +146,7 @@ macro_rules! hypervisors {
             /// # Errors
             /// A [`ParamError`] if the parameter is unknown or the text is invalid.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), ParamError> {
-                match self { $(Self::$Kind(over) => over.set(name, text),)* }
+                match self { $(Self::$Kind(overrides) => overrides.set(name, text),)* }
             }
 
             /// Removes the override of one parameter.
@@ -154,27 +154,29 @@ macro_rules! hypervisors {
             /// # Errors
             /// A [`ParamError`] if the parameter is unknown.
             pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
-                match self { $(Self::$Kind(over) => over.unset(name),)* }
+                match self { $(Self::$Kind(overrides) => overrides.unset(name),)* }
             }
 
             /// Returns `defaults` with these overrides applied.
             #[must_use]
             pub fn over(&self, defaults: &HypervisorDefaults) -> HvParams {
-                match self { $(Self::$Kind(over) => over.over(&defaults.$field).into(),)* }
+                match self {
+                    $(Self::$Kind(overrides) => overrides.over(&defaults.$field).into(),)*
+                }
             }
 
             /// Names and values that are set.
             #[must_use]
             pub fn rows(&self) -> BTreeMap<&'static str, String> {
-                match self { $(Self::$Kind(over) => over.rows(),)* }
+                match self { $(Self::$Kind(overrides) => overrides.rows(),)* }
             }
 
             /// The values that are set.
             #[must_use]
             pub fn values(&self) -> Vec<(&'static str, ParamRef<'_>)> {
                 match self {
-                    $(Self::$Kind(over) => {
-                        over.iter().map(|(spec, value)| (spec.name, value)).collect()
+                    $(Self::$Kind(overrides) => {
+                        overrides.iter().map(|(spec, value)| (spec.name, value)).collect()
                     })*
                 }
             }
@@ -182,7 +184,7 @@ macro_rules! hypervisors {
             /// One value, if it is set.
             #[must_use]
             pub fn get(&self, name: &str) -> Option<ParamRef<'_>> {
-                match self { $(Self::$Kind(over) => over.get(name),)* }
+                match self { $(Self::$Kind(overrides) => overrides.get(name),)* }
             }
 
             /// Checks values that were deserialized, and so have bypassed [`Self::set`].
@@ -190,7 +192,7 @@ macro_rules! hypervisors {
             /// # Errors
             /// A [`ParamError`] for the first invalid value.
             pub fn check_values(&self) -> Result<(), ParamError> {
-                match self { $(Self::$Kind(over) => over.check_values(),)* }
+                match self { $(Self::$Kind(overrides) => overrides.check_values(),)* }
             }
         }
 
@@ -218,7 +220,7 @@ macro_rules! hypervisors {
             #[must_use]
             pub fn on_machine(mut self, machine: &str) -> Self {
                 let machine = ParamRef::Text(machine);
-                let _has_one = match &mut self {
+                let _is_supported = match &mut self {
                     $(Self::$Kind(params) => params.put("machine_version", machine),)*
                 };
                 self
@@ -229,7 +231,7 @@ macro_rules! hypervisors {
             #[must_use]
             pub fn on_accelerator(mut self, accelerator: &str) -> Self {
                 let flag = if accelerator == "kvm" { "enabled" } else { "disabled" };
-                let _has_one = match &mut self {
+                let _is_supported = match &mut self {
                     $(Self::$Kind(params) => params.put("kvm_flag", ParamRef::Text(flag)),)*
                 };
                 self
@@ -238,7 +240,7 @@ macro_rules! hypervisors {
             /// All parameters with their values.
             #[must_use]
             pub fn values(&self) -> Vec<(&'static str, ParamRef<'_>)> {
-                match self { $(Self::$Kind(params) => named(params.as_ref()),)* }
+                match self { $(Self::$Kind(params) => named_values(params.as_ref()),)* }
             }
 
             /// Checks each value, and the rules between them.
@@ -277,8 +279,9 @@ impl HypervisorKind {
     pub fn check_disks(self, n_disks: usize) -> Result<(), ParamError> {
         match self {
             Self::Lxc | Self::Chroot if n_disks != 1 => {
-                let why = format!("needs exactly one disk for its root file system, not {n_disks}");
-                Err(super::kvm_rules::conflict("hypervisor", self.as_str(), why))
+                let reason =
+                    format!("needs exactly one disk for its root file system, not {n_disks}");
+                Err(super::kvm_rules::conflict("hypervisor", self.as_str(), reason))
             }
             _ => Ok(()),
         }
@@ -303,7 +306,7 @@ impl std::fmt::Display for HypervisorKind {
     }
 }
 
-fn named<P: ParameterSet>(params: &P) -> Vec<(&'static str, ParamRef<'_>)> {
+fn named_values<P: ParameterSet>(params: &P) -> Vec<(&'static str, ParamRef<'_>)> {
     P::SPECS.iter().map(|spec| spec.name).zip(params.values()).collect()
 }
 

@@ -18,8 +18,12 @@ pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<Stri
 
 /// Ganeti's clients read the parameter, so it exists. A changed value would have no effect.
 pub(super) fn check_migration_port(port: u32, default: u32) -> Result<(), ParamError> {
-    let why = "would have no effect: migrations use the connections between the daemons";
-    if port == default { Ok(()) } else { Err(conflict("migration_port", &port.to_string(), why)) }
+    let reason = "would have no effect: migrations use the connections between the daemons";
+    if port == default {
+        Ok(())
+    } else {
+        Err(conflict("migration_port", &port.to_string(), reason))
+    }
 }
 
 impl HypervisorParams for KvmParams {
@@ -42,8 +46,8 @@ const NUMA_NODES_MAX: usize = 32;
 impl KvmParams {
     fn check_memory(&self) -> Result<(), ParamError> {
         if self.host_nodes().is_none_or(|nodes| nodes.len() > NUMA_NODES_MAX) {
-            let why = format!("must be up to {NUMA_NODES_MAX} numbers separated by colons");
-            return Err(conflict("numa_nodes", &self.numa_nodes, why));
+            let reason = format!("must be up to {NUMA_NODES_MAX} numbers separated by colons");
+            return Err(conflict("numa_nodes", &self.numa_nodes, reason));
         }
         if self.max_memory > 0 && !self.mem_path.is_empty() {
             let max = self.max_memory.to_string();
@@ -63,9 +67,9 @@ impl KvmParams {
             .find(|cap| !matches!(*cap, "auto-converge" | POST_COPY | "xbzrle"))
         {
             Some(cap) => {
-                let why =
+                let reason =
                     "is not supported; the choices are auto-converge, postcopy-ram and xbzrle";
-                Err(conflict("migration_caps", cap, why))
+                Err(conflict("migration_caps", cap, reason))
             }
             None => Ok(()),
         }
@@ -74,18 +78,18 @@ impl KvmParams {
     fn check_boot(&self) -> Result<(), ParamError> {
         let is_q35 = self.machine_version.is_empty() || self.machine_version.contains("q35");
         if self.firmware == Firmware::UefiSecure && !is_q35 {
-            let why = format!("needs a q35 machine, not {}", self.machine_version);
-            return Err(conflict("firmware", self.firmware.as_str(), why));
+            let reason = format!("needs a q35 machine, not {}", self.machine_version);
+            return Err(conflict("firmware", self.firmware.as_str(), reason));
         }
         if self.has_uefi() && self.boot_order == BootDevice::Floppy {
             return Err(conflict("boot_order", "floppy", "needs firmware bios"));
         }
         if self.kernel_path.is_empty() {
             if !self.initrd_path.is_empty() {
-                let why = "is only used with kernel_path, which is not set";
-                return Err(conflict("initrd_path", &self.initrd_path, why));
+                let reason = "is only used with kernel_path, which is not set";
+                return Err(conflict("initrd_path", &self.initrd_path, reason));
             }
-            let (needs, path) = match self.boot_order {
+            let (required, path) = match self.boot_order {
                 BootDevice::Cdrom => ("cdrom_image_path", &self.cdrom_image_path),
                 BootDevice::Floppy => ("floppy_image_path", &self.floppy_image_path),
                 BootDevice::Disk | BootDevice::Network => return Ok(()),
@@ -94,7 +98,7 @@ impl KvmParams {
                 return Err(conflict(
                     "boot_order",
                     self.boot_order.as_str(),
-                    format!("needs {needs}"),
+                    format!("needs {required}"),
                 ));
             }
         } else if self.root_path.is_empty() {
@@ -105,23 +109,24 @@ impl KvmParams {
 
     fn check_displays(&self) -> Result<(), ParamError> {
         if !self.vnc_bind_address.is_empty() && !self.spice_bind.is_empty() {
-            let why = "cannot be used with vnc_bind_address, because a guest has only one display";
-            return Err(conflict("spice_bind", &self.spice_bind, why));
+            let reason =
+                "cannot be used with vnc_bind_address, because a guest has only one display";
+            return Err(conflict("spice_bind", &self.spice_bind, reason));
         }
         if self.vnc_x509_verify && self.vnc_x509_path.is_empty() {
             return Err(conflict("vnc_x509_verify", "True", "needs vnc_x509_path"));
         }
         let has_file = !self.vnc_password_file.is_empty() || !self.spice_password_file.is_empty();
         if self.one_time_password && has_file {
-            let why = "cannot be used with vnc_password_file or spice_password_file";
-            return Err(conflict("one_time_password", "True", why));
+            let reason = "cannot be used with vnc_password_file or spice_password_file";
+            return Err(conflict("one_time_password", "True", reason));
         }
         Ok(())
     }
 
     fn check_spice(&self) -> Result<(), ParamError> {
         if self.spice_bind.is_empty() {
-            let set = [
+            let options = [
                 ("spice_ip_version", self.spice_ip_version != 0),
                 ("spice_password_file", !self.spice_password_file.is_empty()),
                 ("spice_image_compression", self.spice_image_compression.is_some()),
@@ -130,7 +135,7 @@ impl KvmParams {
                 ("spice_streaming_video", self.spice_streaming_video.is_some()),
                 ("spice_use_tls", self.spice_use_tls),
             ];
-            return match set.into_iter().find(|(_, set)| *set) {
+            return match options.into_iter().find(|(_, is_set)| *is_set) {
                 Some((name, _)) => {
                     let value = self.rows().into_iter().find(|(known, _)| *known == name);
                     let value = value.map(|(_, value)| value).unwrap_or_default();
@@ -151,17 +156,17 @@ impl KvmParams {
             Err(_) => return Ok(()),
         };
         if self.spice_ip_version != 0 && self.spice_ip_version != family {
-            let why =
+            let reason =
                 format!("does not match the address family of spice_bind {}", self.spice_bind);
-            return Err(conflict("spice_ip_version", &self.spice_ip_version.to_string(), why));
+            return Err(conflict("spice_ip_version", &self.spice_ip_version.to_string(), reason));
         }
         Ok(())
     }
 
     fn check_disks(&self) -> Result<(), ParamError> {
         if self.disk_aio == DiskAio::Native && self.disk_cache != DiskCache::None {
-            let why = format!("needs disk_cache none, not {}", self.disk_cache);
-            return Err(conflict("disk_aio", "native", why));
+            let reason = format!("needs disk_cache none, not {}", self.disk_cache);
+            return Err(conflict("disk_aio", "native", reason));
         }
         Ok(())
     }
@@ -172,28 +177,28 @@ impl KvmParams {
         if let Some(n_sets) = mask.as_ref().and_then(CpuMask::n_sets)
             && u32::try_from(n_sets).ok() != Some(vcpus)
         {
-            let why = format!("has {n_sets} sets, but the guest has {vcpus} virtual CPUs");
-            return Err(conflict("cpu_mask", &self.cpu_mask, why));
+            let reason = format!("has {n_sets} sets, but the guest has {vcpus} virtual CPUs");
+            return Err(conflict("cpu_mask", &self.cpu_mask, reason));
         }
         let topology = [
             ("cpu_sockets", self.cpu_sockets),
             ("cpu_cores", self.cpu_cores),
             ("cpu_threads", self.cpu_threads),
         ];
-        let given: Vec<_> = topology.into_iter().filter(|(_, number)| *number > 0).collect();
-        let n_cpus: u64 = given.iter().map(|(_, number)| u64::from(*number)).product();
+        let specified: Vec<_> = topology.into_iter().filter(|(_, number)| *number > 0).collect();
+        let n_cpus: u64 = specified.iter().map(|(_, number)| u64::from(*number)).product();
         // The topology includes the CPUs that can be added.
         let vcpus = u64::from(vcpus.max(self.max_vcpus));
         // QEMU chooses the unspecified values so that the product is right.
-        let fits = if given.len() < 3 { vcpus.is_multiple_of(n_cpus) } else { vcpus == n_cpus };
-        let Some((name, number)) = given.first().filter(|_| !fits) else { return Ok(()) };
-        let with: Vec<String> =
-            given[1..].iter().map(|(name, number)| format!("{name} {number}")).collect();
+        let fits = if specified.len() < 3 { vcpus.is_multiple_of(n_cpus) } else { vcpus == n_cpus };
+        let Some((name, number)) = specified.first().filter(|_| !fits) else { return Ok(()) };
+        let others: Vec<String> =
+            specified[1..].iter().map(|(name, number)| format!("{name} {number}")).collect();
         let with =
-            if with.is_empty() { String::new() } else { format!(" with {}", with.join(", ")) };
-        let makes = if given.len() < 3 { "makes a multiple of" } else { "makes" };
-        let why = format!("{makes} {n_cpus} CPUs{with}, but the guest has {vcpus}");
-        Err(conflict(name, &number.to_string(), why))
+            if others.is_empty() { String::new() } else { format!(" with {}", others.join(", ")) };
+        let makes = if specified.len() < 3 { "makes a multiple of" } else { "makes" };
+        let reason = format!("{makes} {n_cpus} CPUs{with}, but the guest has {vcpus}");
+        Err(conflict(name, &number.to_string(), reason))
     }
 
     fn check_security(&self) -> Result<(), ParamError> {
@@ -201,9 +206,9 @@ impl KvmParams {
         if self.usb_devices.contains("host:")
             && (self.security_model == SecurityModel::Auto || self.use_chroot)
         {
-            let why = "is out of reach for an isolated QEMU; use security_model none or user, \
+            let reason = "is out of reach for an isolated QEMU; use security_model none or user, \
                        without use_chroot";
-            return Err(conflict("usb_devices", &self.usb_devices, why));
+            return Err(conflict("usb_devices", &self.usb_devices, reason));
         }
         match (self.security_model, self.security_domain.is_empty()) {
             (SecurityModel::User, true) => {
@@ -211,8 +216,8 @@ impl KvmParams {
             }
             (SecurityModel::User, false) | (_, true) => Ok(()),
             (model, false) => {
-                let why = format!("is only used with security_model user, not {model}");
-                Err(conflict("security_domain", &self.security_domain, why))
+                let reason = format!("is only used with security_model user, not {model}");
+                Err(conflict("security_domain", &self.security_domain, reason))
             }
         }
     }
@@ -229,39 +234,49 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_go_together() {
+    fn the_defaults_are_valid() {
         assert_eq!(KvmParams::default().check(Some(1)), Ok(()));
     }
 
     // covers: H2 H3 H9 H12 H16 H28 H34 H46
     #[test]
-    fn what_does_not_go_together_is_named_with_what_would() {
+    fn conflicts_name_the_required_setting() {
         assert_eq!(
-            refused(|p| p.disk_aio = DiskAio::Native),
+            refused(|params| params.disk_aio = DiskAio::Native),
             "parameter disk_aio: \"native\" needs disk_cache none, not default"
         );
-        assert!(refused(|p| p.initrd_path = "/i".into()).contains("kernel_path"));
-        assert!(refused(|p| p.boot_order = BootDevice::Cdrom).contains("needs cdrom_image_path"));
-        assert!(refused(|p| p.boot_order = BootDevice::Floppy).contains("needs floppy_image_path"));
-        assert!(refused(|p| p.vnc_x509_verify = true).contains("needs vnc_x509_path"));
+        assert!(refused(|params| params.initrd_path = "/i".into()).contains("kernel_path"));
         assert!(
-            refused(|p| p.security_model = SecurityModel::User).contains("needs security_domain")
+            refused(|params| params.boot_order = BootDevice::Cdrom)
+                .contains("needs cdrom_image_path")
         );
-        assert!(refused(|p| p.security_domain = "nobody".into()).contains("security_model user"));
-        assert!(refused(|p| p.spice_use_tls = true).contains("needs spice_bind"));
-        let both = refused(|p| {
-            p.spice_bind = "127.0.0.1".into();
-            p.vnc_bind_address = "127.0.0.1".into();
+        assert!(
+            refused(|params| params.boot_order = BootDevice::Floppy)
+                .contains("needs floppy_image_path")
+        );
+        assert!(refused(|params| params.vnc_x509_verify = true).contains("needs vnc_x509_path"));
+        assert!(
+            refused(|params| params.security_model = SecurityModel::User)
+                .contains("needs security_domain")
+        );
+        assert!(
+            refused(|params| params.security_domain = "nobody".into())
+                .contains("security_model user")
+        );
+        assert!(refused(|params| params.spice_use_tls = true).contains("needs spice_bind"));
+        let both = refused(|params| {
+            params.spice_bind = "127.0.0.1".into();
+            params.vnc_bind_address = "127.0.0.1".into();
         });
         assert!(both.contains("used with vnc_bind_address"), "{both}");
-        let family = refused(|p| {
-            p.spice_bind = "::1".into();
-            p.spice_ip_version = 4;
+        let family = refused(|params| {
+            params.spice_bind = "::1".into();
+            params.spice_ip_version = 4;
         });
         assert!(family.contains("address family"), "{family}");
-        let rootless = refused(|p| {
-            p.kernel_path = "/k".into();
-            p.root_path = String::new();
+        let rootless = refused(|params| {
+            params.kernel_path = "/k".into();
+            params.root_path = String::new();
         });
         assert!(rootless.contains("needs root_path"), "{rootless}");
     }
@@ -269,26 +284,38 @@ mod tests {
     // covers: H24 H64
     #[test]
     fn firmware_hotplug_and_tickets_name_what_they_need() {
-        let secure_pc = refused(|p| {
-            p.firmware = Firmware::UefiSecure;
-            p.machine_version = "pc".into();
+        let secure_pc = refused(|params| {
+            params.firmware = Firmware::UefiSecure;
+            params.machine_version = "pc".into();
         });
         assert!(secure_pc.contains("needs a q35 machine"), "{secure_pc}");
-        assert!(refused(|p| (p.max_vcpus, p.acpi) = (4, false)).contains("needs acpi"));
-        assert!(refused(|p| (p.max_memory, p.mem_path) = (9, "/h".into())).contains("mem_path"));
-        assert!(refused(|p| p.usb_devices = "host:1234:5678".into()).contains("isolated"));
-        assert!(refused(|p| p.numa_nodes = "0-1".into()).contains("separated by colons"));
-        assert!(refused(|p| p.migration_caps = "xbzrle:x-colo".into()).contains("\"x-colo\""));
-        let both = refused(|p| (p.one_time_password, p.vnc_password_file) = (true, "/p".into()));
+        assert!(
+            refused(|params| (params.max_vcpus, params.acpi) = (4, false)).contains("needs acpi")
+        );
+        assert!(
+            refused(|params| (params.max_memory, params.mem_path) = (9, "/h".into()))
+                .contains("mem_path")
+        );
+        assert!(
+            refused(|params| params.usb_devices = "host:1234:5678".into()).contains("isolated")
+        );
+        assert!(refused(|params| params.numa_nodes = "0-1".into()).contains("separated by colons"));
+        assert!(
+            refused(|params| params.migration_caps = "xbzrle:x-colo".into()).contains("\"x-colo\"")
+        );
+        let both = refused(|params| {
+            (params.one_time_password, params.vnc_password_file) = (true, "/p".into());
+        });
         assert!(both.starts_with("parameter one_time_password"), "{both}");
-        let tls = refused(|p| (p.spice_use_tls, p.spice_bind) = (true, "::1".into()));
+        let tls =
+            refused(|params| (params.spice_use_tls, params.spice_bind) = (true, "::1".into()));
         assert!(tls.contains("needs spice_x509_path"), "{tls}");
     }
 
     // covers: H54 H56 H57 H58
     #[test]
     fn masks_and_topologies_fit_the_number_of_cpus() {
-        assert!(refused(|p| p.cpu_mask = "0:1:2".into()).contains("has 3 sets"));
+        assert!(refused(|params| params.cpu_mask = "0:1:2".into()).contains("has 3 sets"));
         let topology = |sockets, cores, threads| {
             let params = KvmParams {
                 cpu_sockets: sockets,
@@ -300,7 +327,7 @@ mod tests {
         };
         assert!(topology(2, 2, 1) && topology(0, 2, 0) && !topology(2, 2, 2));
         assert!(topology(0, 2, 2) && !topology(0, 3, 0) && !topology(0, 0, 8));
-        let text = refused(|p| (p.cpu_cores, p.cpu_threads) = (3, 1));
+        let text = refused(|params| (params.cpu_cores, params.cpu_threads) = (3, 1));
         let expected = "\"3\" makes a multiple of 3 CPUs with cpu_threads 1, but the guest has 2";
         assert_eq!(text, format!("parameter cpu_cores: {expected}"));
         let masked = KvmParams { cpu_mask: "0:all".into(), ..KvmParams::default() };
@@ -308,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_was_sent_and_not_typed_is_checked_too() {
-        assert!(refused(|p| p.virtio_net_queues = 9).contains("from 1 to 8"));
+    fn deserialized_values_are_checked_too() {
+        assert!(refused(|params| params.virtio_net_queues = 9).contains("from 1 to 8"));
     }
 }

@@ -82,9 +82,9 @@ impl PrivateParams {
     /// Returns a copy with `others` merged in. On equal names, `others` wins.
     #[must_use]
     pub fn with(&self, others: &Self) -> Self {
-        let mut all = self.0.clone();
-        all.extend(others.0.clone());
-        Self(all)
+        let mut merged = self.0.clone();
+        merged.extend(others.0.clone());
+        Self(merged)
     }
 
     /// Keeps only the named parameters.
@@ -96,7 +96,7 @@ impl PrivateParams {
     /// Removes the parameters whose plaintext equals `value`.
     #[must_use]
     pub fn without_value(mut self, value: &str) -> Self {
-        self.0.retain(|_, own| own.plain() != Some(value));
+        self.0.retain(|_, stored| stored.plain() != Some(value));
         self
     }
 
@@ -131,7 +131,7 @@ mod tests {
 
     // covers: Q13
     #[test]
-    fn nothing_prints_a_value() {
+    fn debug_output_and_redacted_json_hide_values() {
         let params: PrivateParams =
             [("key".to_owned(), "hunter2".to_owned())].into_iter().collect();
         let view = serde_json::to_string(&params.redacted()).expect("encodes");

@@ -9,14 +9,14 @@ use super::set::{Overrides, ParamSpec, ParameterSet};
 use super::value::ParamRef;
 
 /// The schema of a parameter set: an object whose properties are all optional.
-pub(super) fn of<P: ParameterSet>() -> Schema {
+pub(super) fn object_schema<P: ParameterSet>() -> Schema {
     let property = |spec: &ParamSpec| {
-        let of_type = match spec.default {
+        let json_type = match spec.default {
             ParamRef::Flag(_) => "boolean",
             ParamRef::Number(_) => "integer",
             ParamRef::Text(_) => "string",
         };
-        (spec.name.to_owned(), json!({ "type": of_type }))
+        (spec.name.to_owned(), json!({ "type": json_type }))
     };
     let properties: Map<_, _> = P::SPECS.iter().map(property).collect();
     json_schema!({ "type": "object", "properties": properties })

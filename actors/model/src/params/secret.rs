@@ -82,8 +82,8 @@ impl SecretParams {
 }
 
 impl From<PrivateParams> for SecretParams {
-    fn from(given: PrivateParams) -> Self {
-        Self::Given(given)
+    fn from(params: PrivateParams) -> Self {
+        Self::Given(params)
     }
 }
 
@@ -93,11 +93,12 @@ mod tests {
 
     // covers: P14 Q13
     #[test]
-    fn what_is_taken_to_be_sealed_is_not_left_behind() {
-        let given: PrivateParams = [("key".to_owned(), "hunter2".to_owned())].into_iter().collect();
-        let mut params = SecretParams::from(given.clone());
+    fn take_leaves_no_plaintext_behind() {
+        let plaintext: PrivateParams =
+            [("key".to_owned(), "hunter2".to_owned())].into_iter().collect();
+        let mut params = SecretParams::from(plaintext.clone());
         let name = SecretName("x".to_owned());
-        assert_eq!(params.take(name.clone()), Some(given));
+        assert_eq!(params.take(name.clone()), Some(plaintext));
         assert_eq!(params.secret(), Some(&name));
         assert_eq!(params.names().collect::<Vec<_>>(), ["key"]);
         assert!(!serde_json::to_string(&params).expect("encodes").contains("hunter2"));

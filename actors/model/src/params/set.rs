@@ -39,7 +39,11 @@ pub trait ParameterSet: Default + 'static {
     /// Names and values, in order of declaration.
     #[must_use]
     fn rows(&self) -> Vec<(&'static str, String)> {
-        Self::SPECS.iter().zip(self.values()).map(|(s, value)| (s.name, value.to_text())).collect()
+        Self::SPECS
+            .iter()
+            .zip(self.values())
+            .map(|(spec, value)| (spec.name, value.to_text()))
+            .collect()
     }
 
     /// Checks that every parameter accepts its value.
@@ -47,8 +51,8 @@ pub trait ParameterSet: Default + 'static {
     /// # Errors
     /// [`ParamError::BadValue`] for the first invalid value.
     fn check_values(&self) -> Result<(), ParamError> {
-        let mut all = Self::SPECS.iter().zip(self.values());
-        all.try_for_each(|(spec, value)| spec.check(value))
+        let mut params = Self::SPECS.iter().zip(self.values());
+        params.try_for_each(|(spec, value)| spec.check(value))
     }
 }
 
@@ -95,14 +99,14 @@ impl<P: ParameterSet> Overrides<P> {
     /// [`ParamError::Unknown`] if there is no such parameter.
     pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
         let (idx, _) = known::<P>(name)?;
-        self.set.retain(|(at, _)| *at != idx);
+        self.set.retain(|(spec_idx, _)| *spec_idx != idx);
         Ok(())
     }
 
     fn insert(&mut self, idx: u8, value: ParamValue) {
-        match self.set.binary_search_by_key(&idx, |(at, _)| *at) {
-            Ok(at) => self.set[at].1 = value,
-            Err(at) => self.set.insert(at, (idx, value)),
+        match self.set.binary_search_by_key(&idx, |(spec_idx, _)| *spec_idx) {
+            Ok(position) => self.set[position].1 = value,
+            Err(position) => self.set.insert(position, (idx, value)),
         }
     }
 
@@ -110,8 +114,8 @@ impl<P: ParameterSet> Overrides<P> {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<ParamRef<'_>> {
         let (idx, _) = spec_of::<P>(name)?;
-        let at = self.set.binary_search_by_key(&idx, |(at, _)| *at).ok()?;
-        Some(self.set[at].1.as_ref())
+        let position = self.set.binary_search_by_key(&idx, |(spec_idx, _)| *spec_idx).ok()?;
+        Some(self.set[position].1.as_ref())
     }
 
     /// The overridden parameters, in order of declaration.
@@ -127,8 +131,8 @@ impl<P: ParameterSet> Overrides<P> {
     {
         let mut filled = defaults.clone();
         for (spec, value) in self.iter() {
-            let of_its_type = filled.put(spec.name, value);
-            debug_assert!(of_its_type, "{} took a value of another type", spec.name);
+            let type_matches = filled.put(spec.name, value);
+            debug_assert!(type_matches, "{} took a value of another type", spec.name);
         }
         filled
     }
@@ -194,8 +198,8 @@ impl<P: ParameterSet> fmt::Debug for Overrides<P> {
 
 impl<P: ParameterSet> Serialize for Overrides<P> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let given: Vec<_> = self.iter().map(|(spec, value)| (spec.name, value)).collect();
-        serializer.collect_map(given)
+        let entries: Vec<_> = self.iter().map(|(spec, value)| (spec.name, value)).collect();
+        serializer.collect_map(entries)
     }
 }
 
@@ -204,8 +208,8 @@ pub(super) fn serialize_filled<P: ParameterSet, S: Serializer>(
     set: &P,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let all = P::SPECS.iter().zip(set.values());
-    let differing: Vec<_> = all
+    let params = P::SPECS.iter().zip(set.values());
+    let differing: Vec<_> = params
         .filter(|(spec, value)| *value != spec.default)
         .map(|(spec, value)| (spec.name, value))
         .collect();
@@ -227,8 +231,8 @@ pub(super) fn deserialize_filled<'de, P: ParameterSet, D: Deserializer<'de>>(
 ) -> Result<P, D::Error> {
     let mut filled = P::default();
     let set = |idx, value: ParamValue| {
-        let of_its_type = filled.put(P::SPECS[usize::from(idx)].name, value.as_ref());
-        debug_assert!(of_its_type, "the decoder has compared the types");
+        let type_matches = filled.put(P::SPECS[usize::from(idx)].name, value.as_ref());
+        debug_assert!(type_matches, "the decoder has compared the types");
     };
     deserializer.deserialize_map(Object::<P, _> { set, of: PhantomData })?;
     Ok(filled)
@@ -251,20 +255,22 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, 
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
         while let Some(name) = object.next_key::<Cow<'de, str>>()? {
             let Some((idx, spec)) = spec_of::<P>(&name) else {
-                let _from_a_later_program: IgnoredAny = object.next_value()?;
+                let _from_newer_version: IgnoredAny = object.next_value()?;
                 continue;
             };
-            let wrong = |_| A::Error::custom(format_args!("parameter {name} is not of its type"));
+            let type_error =
+                |_| A::Error::custom(format_args!("parameter {name} is not of its type"));
             let value = match spec.default {
                 ParamRef::Flag(_) => {
-                    object.next_value::<Option<bool>>().map_err(wrong)?.map(ParamValue::Flag)
+                    object.next_value::<Option<bool>>().map_err(type_error)?.map(ParamValue::Flag)
                 }
                 ParamRef::Number(_) => {
-                    object.next_value::<Option<u32>>().map_err(wrong)?.map(ParamValue::Number)
+                    object.next_value::<Option<u32>>().map_err(type_error)?.map(ParamValue::Number)
                 }
-                ParamRef::Text(_) => {
-                    object.next_value::<Option<Box<str>>>().map_err(wrong)?.map(ParamValue::Text)
-                }
+                ParamRef::Text(_) => object
+                    .next_value::<Option<Box<str>>>()
+                    .map_err(type_error)?
+                    .map(ParamValue::Text),
             };
             if let Some(value) = value {
                 // Check words right away, because an enum field cannot hold an invalid one.
@@ -290,10 +296,10 @@ macro_rules! parameter_set {
 
         impl Default for $set {
             fn default() -> Self {
-                let typed = "a row of the table gives its own type";
+                let message = "a default has the type of its field";
                 Self {
                     $($field: <$ty as ParamType>::from_param(ParamRef::$variant($default))
-                        .expect(typed),)*
+                        .expect(message),)*
                 }
             }
         }
@@ -320,14 +326,14 @@ macro_rules! parameter_set {
         }
 
         impl serde::Serialize for $set {
-            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                crate::params::set::serialize_filled(self, to)
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                crate::params::set::serialize_filled(self, serializer)
             }
         }
 
         impl<'de> serde::Deserialize<'de> for $set {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                crate::params::set::deserialize_filled(from)
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                crate::params::set::deserialize_filled(deserializer)
             }
         }
 
@@ -335,7 +341,7 @@ macro_rules! parameter_set {
         impl schemars::JsonSchema for $set {
             fn schema_name() -> std::borrow::Cow<'static, str> { stringify!($set).into() }
             fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-                crate::params::schema::of::<Self>()
+                crate::params::schema::object_schema::<Self>()
             }
         }
     };

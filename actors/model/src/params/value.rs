@@ -78,15 +78,16 @@ impl ParamKind {
         match self {
             Self::Flag => "a valid boolean, which is true or false".into(),
             ANY_NUMBER => "a valid integer (0 or more)".into(),
-            Self::Number(least, most) => format!("a whole number from {least} to {most}"),
+            Self::Number(min, max) => format!("a whole number from {min} to {max}"),
             Self::NumberOf(numbers) => {
                 let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
                 format!("one of {}", numbers.join(", "))
             }
             Self::Word(words) => {
-                let some: Vec<&str> = words.iter().copied().filter(|w| !w.is_empty()).collect();
-                let or_nothing = if some.len() < words.len() { ", or nothing" } else { "" };
-                format!("one of {}{or_nothing}", some.join(", "))
+                let non_empty: Vec<&str> =
+                    words.iter().copied().filter(|word| !word.is_empty()).collect();
+                let or_nothing = if non_empty.len() < words.len() { ", or nothing" } else { "" };
+                format!("one of {}{or_nothing}", non_empty.join(", "))
             }
             Self::Text => {
                 format!("text without control characters of at most {PARAM_TEXT_BYTES_MAX} bytes")
@@ -129,8 +130,8 @@ impl ParamKind {
     pub fn takes(self, value: ParamRef<'_>) -> bool {
         match (self, value) {
             (Self::Flag, ParamRef::Flag(_)) => true,
-            (Self::Number(least, most), ParamRef::Number(n)) => (least..=most).contains(&n),
-            (Self::NumberOf(numbers), ParamRef::Number(n)) => numbers.contains(&n),
+            (Self::Number(min, max), ParamRef::Number(number)) => (min..=max).contains(&number),
+            (Self::NumberOf(numbers), ParamRef::Number(number)) => numbers.contains(&number),
             (kind, ParamRef::Text(text)) => kind.takes_text(text),
             (_, ParamRef::Flag(_) | ParamRef::Number(_)) => false,
         }
@@ -171,11 +172,11 @@ pub fn is_url(text: &str) -> bool {
 /// Whether `text` is a valid name for a network interface of a node.
 #[must_use]
 pub fn is_interface(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
     !text.is_empty()
         && text.len() <= INTERFACE_BYTES_MAX
         && !text.starts_with(['-', '.'])
-        && text.chars().all(plain)
+        && text.chars().all(is_allowed)
 }
 
 fn is_listen(text: &str) -> bool {
@@ -291,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn words_are_those_of_the_list() {
+    fn only_listed_words_are_accepted() {
         let kind = ParamKind::Word(&["", "mouse", "tablet"]);
         assert_eq!(reads(kind, &["", "mouse", "Mouse", "x"]), [true, true, false, false]);
         assert_eq!(kind.expected(), "one of mouse, tablet, or nothing");
     }
 
     #[test]
-    fn paths_lead_nowhere_else() {
+    fn paths_must_be_absolute_and_normalized() {
         let texts = ["", "/a/b", "a/b", "/a/../b", "/", "/a//b", "/a\n"];
         assert_eq!(reads(ParamKind::Path, &texts), [true, true, false, false, false, false, false]);
         assert!(!reads(ParamKind::PathNeeded, &[""])[0]);
@@ -307,13 +308,13 @@ mod tests {
     }
 
     #[test]
-    fn listening_is_on_addresses_interfaces_and_directories() {
+    fn listen_accepts_addresses_interfaces_and_directories() {
         let texts = ["0.0.0.0", "::1", "eth0", "/run/vnc", "", "a b", "averylonginterface"];
         assert_eq!(reads(ParamKind::Listen, &texts), [true, true, true, true, true, false, false]);
     }
 
     #[test]
-    fn text_has_neither_control_characters_nor_endless_length() {
+    fn text_rejects_control_characters_and_excessive_length() {
         let long = "x".repeat(PARAM_TEXT_BYTES_MAX + 1);
         let texts = ["", "ro quiet", "a\u{1b}b", long.as_str()];
         assert_eq!(reads(ParamKind::Text, &texts), [true, true, false, false]);

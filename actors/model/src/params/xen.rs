@@ -149,12 +149,12 @@ impl HypervisorParams for XenHvmParams {
         check_pci(&self.pci_pass)?;
         check_migration_port(self.migration_port, Self::default().migration_port)?;
         let order = &self.boot_order;
-        if !(1..=3).contains(&order.len()) || !order.chars().all(|it| "acdn".contains(it)) {
+        if !(1..=3).contains(&order.len()) || !order.chars().all(|letter| "acdn".contains(letter)) {
             return Err(conflict("boot_order", order, "must be one to three of a, c, d and n"));
         }
         if self.disk_type == XenDiskType::Ioemu && !self.emulates_nics() {
-            let why = "hides Xen's devices, so it needs an emulated nic_type and vif_type=ioemu";
-            return Err(conflict("disk_type", "ioemu", why));
+            let reason = "hides Xen's devices, so it needs an emulated nic_type and vif_type=ioemu";
+            return Err(conflict("disk_type", "ioemu", reason));
         }
         let bind = &self.vnc_bind_address;
         match bind.parse::<Ipv4Addr>() {
@@ -180,13 +180,13 @@ fn check_cpus(mask: &str, cap: u32, cpuid: &str, vcpus: Option<u32>) -> Result<(
     }
     let Some(vcpus) = vcpus else { return Ok(()) };
     if cap > vcpus.saturating_mul(100) {
-        let why = format!("is more than 100 for each of the {vcpus} virtual CPUs");
-        return Err(conflict("cpu_cap", &cap.to_string(), why));
+        let reason = format!("is more than 100 for each of the {vcpus} virtual CPUs");
+        return Err(conflict("cpu_cap", &cap.to_string(), reason));
     }
     match CpuMask::parse(mask).ok().and_then(|mask| mask.n_sets()) {
         Some(n_sets) if n_sets != vcpus as usize => {
-            let why = format!("has {n_sets} parts, but there are {vcpus} virtual CPUs");
-            Err(conflict("cpu_mask", mask, why))
+            let reason = format!("has {n_sets} parts, but there are {vcpus} virtual CPUs");
+            Err(conflict("cpu_mask", mask, reason))
         }
         _ => Ok(()),
     }
@@ -212,9 +212,9 @@ mod tests {
 
     // covers: H66 H69 H77 H82 H83 H87 H96 H107 H108 H111 H114
     #[test]
-    fn a_wrong_parameter_is_named() {
+    fn errors_name_the_invalid_parameter() {
         use HypervisorKind::{Chroot, Lxc, XenHvm, XenPvm};
-        for (kind, name, right, wrong) in [
+        for (kind, name, valid, invalid) in [
             (XenPvm, "use_bootloader", "false", "true"),
             (XenPvm, "kernel_path", "/boot/k", ""),
             (XenPvm, "cpu_mask", "0:1-2", "0:1:2"),
@@ -230,12 +230,12 @@ mod tests {
             (Chroot, "init_script", "/start", "start"),
         ] {
             let check = |value| {
-                let mut given = HvOverrides::none(kind);
-                given.set(name, value)?;
-                given.over(&HypervisorDefaults::default()).check(2)
+                let mut overrides = HvOverrides::none(kind);
+                overrides.set(name, value)?;
+                overrides.over(&HypervisorDefaults::default()).check(2)
             };
-            assert_eq!(check(right), Ok(()), "{kind} {name}");
-            assert!(check(wrong).expect_err(wrong).to_string().contains(name), "{kind} {name}");
+            assert_eq!(check(valid), Ok(()), "{kind} {name}");
+            assert!(check(invalid).expect_err(invalid).to_string().contains(name), "{kind} {name}");
         }
     }
 }

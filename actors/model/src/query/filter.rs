@@ -44,31 +44,13 @@ pub enum Filter {
     /// `["!", …]`: the operand does not match.
     Not(Box<Filter>),
     /// `["?", field]`: the field is true.
-    IsTrue {
-        /// What is looked at.
-        field: String,
-    },
+    IsTrue { field: String },
     /// `["==", field, value]` and the other comparisons.
-    Compare {
-        /// What is looked at.
-        field: String,
-        comparison: Comparison,
-        value: FilterValue,
-    },
-    /// `["=~", field, pattern]`: those in which the pattern is found.
-    Matches {
-        /// What is looked at.
-        field: String,
-        /// What is looked for.
-        pattern: Pattern,
-    },
-    /// `["=[]", field, value]`: those of which the field is a list with this in it.
-    Contains {
-        /// What is looked at.
-        field: String,
-        /// What is looked for.
-        value: FilterValue,
-    },
+    Compare { field: String, comparison: Comparison, value: FilterValue },
+    /// `["=~", field, pattern]`: the pattern occurs in the field.
+    Matches { field: String, pattern: Pattern },
+    /// `["=[]", field, value]`: the field is a list that contains the value.
+    Contains { field: String, value: FilterValue },
 }
 
 /// A comparison operator.
@@ -191,7 +173,9 @@ impl Filter {
                     parts.iter().map(|part| part.asks_only_for(field)).collect();
                 Some(parts?.concat())
             }
-            Self::Compare { field: of, comparison: Comparison::Equal, value } if of == field => {
+            Self::Compare { field: name, comparison: Comparison::Equal, value }
+                if name == field =>
+            {
                 Some(vec![value])
             }
             _ => None,
@@ -245,17 +229,17 @@ impl Filter {
                 parts.iter().try_for_each(|part| part.check(depth + 1, budget))
             }
             Self::Not(part) => part.check(depth + 1, budget),
-            Self::IsTrue { field } => text(field),
+            Self::IsTrue { field } => check_text_length(field),
             Self::Compare { field, value, .. } | Self::Contains { field, value } => {
-                text(field)?;
+                check_text_length(field)?;
                 match value {
-                    FilterValue::Text(value) => text(value),
+                    FilterValue::Text(value) => check_text_length(value),
                     FilterValue::Number(_) => Ok(()),
                 }
             }
             Self::Matches { field, .. } => {
                 budget.pattern()?;
-                text(field)
+                check_text_length(field)
             }
         }
     }
@@ -271,10 +255,12 @@ struct Budget {
 impl Budget {
     fn node(&mut self, depth: usize) -> Result<(), FilterLimit> {
         self.n_nodes += 1;
-        match () {
-            () if depth > FILTER_DEPTH_MAX => Err(FilterLimit::Depth),
-            () if self.n_nodes > FILTER_NODES_MAX => Err(FilterLimit::Nodes),
-            () => Ok(()),
+        if depth > FILTER_DEPTH_MAX {
+            Err(FilterLimit::Depth)
+        } else if self.n_nodes > FILTER_NODES_MAX {
+            Err(FilterLimit::Nodes)
+        } else {
+            Ok(())
         }
     }
 
@@ -284,6 +270,6 @@ impl Budget {
     }
 }
 
-fn text(text: &str) -> Result<(), FilterLimit> {
+fn check_text_length(text: &str) -> Result<(), FilterLimit> {
     if text.len() > FILTER_TEXT_BYTES_MAX { Err(FilterLimit::Text) } else { Ok(()) }
 }

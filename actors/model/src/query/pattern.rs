@@ -116,7 +116,7 @@ impl ast::Visitor for NoUnicode {
             Ast::Group(group) => group.flags(),
             _ => None,
         };
-        match flags.and_then(|it| it.flag_state(ast::Flag::Unicode)) {
+        match flags.and_then(|flags| flags.flag_state(ast::Flag::Unicode)) {
             Some(true) => Err(PatternError::Syntax("the flag u is not supported".to_owned())),
             _ => Ok(()),
         }
@@ -169,7 +169,7 @@ mod tests {
 
     // covers: C211
     #[test]
-    fn globs_stop_at_dots_and_names_may_go_on() {
+    fn globs_stop_at_dots_and_match_qualified_names() {
         for (glob, name, expected) in [
             ("web*", "web12", true),
             ("web*", "web12.example.com", true),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_beyond_a_limit_are_refused() {
+    fn patterns_that_exceed_a_limit_are_rejected() {
         let long = "a".repeat(PATTERN_BYTES_MAX + 1);
         assert_eq!(Pattern::new(&long), Err(PatternError::TooLong(PATTERN_BYTES_MAX + 1)));
         assert_eq!(Pattern::new(r"(\w{200}){200}"), Err(PatternError::TooLarge));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_of_unicode_are_refused_and_its_letters_are_found() {
+    fn unicode_classes_are_rejected_but_literals_match() {
         for text in [r"\pL", r"(?u)\w", r"(?iu:a)", "[a-\u{e4}]"] {
             assert!(matches!(Pattern::new(text), Err(PatternError::Syntax(_))), "{text}");
         }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_regular_expression_is_refused_with_one_line() {
+    fn syntax_errors_are_one_line() {
         for text in ["(", "[a", "a{2,1}", r"(?=a)", r"(a)\1", "*"] {
             let Err(PatternError::Syntax(reason)) = Pattern::new(text) else { panic!("{text}") };
             assert!(!reason.contains('\n') && !reason.is_empty(), "{reason}");

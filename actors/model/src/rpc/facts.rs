@@ -216,17 +216,26 @@ pub enum Fact {
         path: String,
     },
     /// Lines for the job's log.
-    Remarks { lines: Vec<String>, progress: Option<crate::rpc::progress::Progress> },
+    Remarks {
+        lines: Vec<String>,
+        progress: Option<crate::rpc::progress::Progress>,
+    },
     /// The scripts that the node has for the hook.
     Hooks(HookScripts),
     /// The iallocator exists.
     HasAllocator,
     /// The iallocator's output, which has not been validated.
-    Allocator { answer: String },
-    /// The node cannot, or will not; for people.
-    No { reason: String },
+    Allocator {
+        answer: String,
+    },
+    /// A negative answer or a failure, with a message for the user.
+    No {
+        reason: String,
+    },
     /// The node did not answer.
-    Unreachable { reason: String },
+    Unreachable {
+        reason: String,
+    },
 }
 
 /// A [`FactQuery`] whose answer has the type `T`.
@@ -251,20 +260,20 @@ impl<T> Question<T> {
 }
 
 impl<T> From<Question<T>> for FactQuery {
-    fn from(question: Question<T>) -> Self {
-        question.query
+    fn from(typed: Question<T>) -> Self {
+        typed.query
     }
 }
 
 /// Declares typed queries. A row has the form
 /// `function(parameters) -> Answer = query, pattern => answer;`.
 macro_rules! questions {
-    ($($(#[$doc:meta])* $name:ident($($field:ident: $of:ty),*) -> $answer:ty
+    ($($(#[$doc:meta])* $name:ident($($field:ident: $ty:ty),*) -> $answer:ty
         = $query:expr, $fact:pat => $read:expr;)*) => {
         $(impl Question<$answer> {
             $(#[$doc])*
             #[must_use]
-            pub fn $name($($field: $of),*) -> Self {
+            pub fn $name($($field: $ty),*) -> Self {
                 fn read(fact: &Fact) -> Option<&$answer> {
                     match fact { $fact => Some($read), _ => None }
                 }
@@ -295,7 +304,7 @@ questions! {
         = FactQuery::Mirror(Box::new(disk)), Fact::Mirror(state) => state;
     /// [`FactQuery::DiskRoom`].
     disk_room(disk: Volume) -> DiskRoom
-        = FactQuery::DiskRoom(Box::new(disk)), Fact::DiskRoom(room) => room;
+        = FactQuery::DiskRoom(Box::new(disk)), Fact::DiskRoom(space) => space;
     /// [`FactQuery::StorageRoom`]; the answer is the free space.
     storage_room(template: DiskTemplate, pool: &str) -> MiB
         = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: None },
@@ -311,15 +320,16 @@ questions! {
     /// [`FactQuery::Volumes`].
     volumes() -> Vec<VolumeReport> = FactQuery::Volumes, Fact::Volumes(volumes) => volumes;
     /// [`FactQuery::Providers`].
-    providers() -> Vec<ProviderReport> = FactQuery::Providers, Fact::Providers(all) => all;
+    providers() -> Vec<ProviderReport>
+        = FactQuery::Providers, Fact::Providers(providers) => providers;
     /// [`FactQuery::OsDefinitions`].
     os_definitions() -> Vec<OsDefinition>
-        = FactQuery::OsDefinitions, Fact::OsDefinitions(all) => all;
+        = FactQuery::OsDefinitions, Fact::OsDefinitions(definitions) => definitions;
     /// [`FactQuery::Exports`].
     exports() -> Vec<String> = FactQuery::Exports, Fact::Exports(names) => names;
     /// [`FactQuery::Export`].
     export(path: &str) -> Option<Box<FoundExport>>
-        = FactQuery::Export { path: path.to_owned() }, Fact::Export(found) => found;
+        = FactQuery::Export { path: path.to_owned() }, Fact::Export(export) => export;
     /// [`FactQuery::Catalog`].
     catalog(repository: &Repository, instance: Option<InstanceName>) -> Vec<BackupInfo>
         = FactQuery::Catalog { repository: Box::new(repository.clone()), instance },
@@ -331,17 +341,17 @@ questions! {
     /// [`FactQuery::Backup`].
     backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundExport
         = FactQuery::Backup { repository: Box::new(repository.clone()), instance, id },
-        Fact::Export(Some(found)) => &**found;
+        Fact::Export(Some(export)) => &**export;
     /// [`FactQuery::Offered`].
     offered(handshake: &crate::params::PrivateParams) -> FoundExport
         = FactQuery::Offered { handshake: handshake.clone() },
-        Fact::Export(Some(found)) => &**found;
+        Fact::Export(Some(export)) => &**export;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;
     /// [`FactQuery::NewAuthority`].
     new_authority() -> (AuthorityRecord, SealedSecret)
-        = FactQuery::NewAuthority, Fact::NewAuthority(made) => &**made;
+        = FactQuery::NewAuthority, Fact::NewAuthority(authority) => &**authority;
     /// [`FactQuery::DelaySocket`]; the answer is its path.
     delay_socket() -> String = FactQuery::DelaySocket, Fact::DelaySocket { path } => path;
     /// [`FactQuery::Hooks`].
@@ -428,13 +438,16 @@ pub struct Facts {
 impl Facts {
     /// A node's answer to a query; `None` if the node was not asked, failed, or did not answer.
     #[must_use]
-    pub fn answer<T>(&self, node: NodeUuid, question: &Question<T>) -> Option<&T> {
-        self.get(node, question.query()).and_then(|fact| question.read(fact))
+    pub fn answer<T>(&self, node: NodeUuid, typed: &Question<T>) -> Option<&T> {
+        self.get(node, typed.query()).and_then(|fact| typed.read(fact))
     }
 
     /// The fact that was recorded for a query, including failures; `None` if it was not sent.
     #[must_use]
     pub fn get(&self, node: NodeUuid, query: &FactQuery) -> Option<&Fact> {
-        self.answers.iter().find(|(n, q, _)| *n == node && q == query).map(|(_, _, fact)| fact)
+        self.answers
+            .iter()
+            .find(|(asked_node, asked, _)| *asked_node == node && asked == query)
+            .map(|(_, _, fact)| fact)
     }
 }

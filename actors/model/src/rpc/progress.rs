@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_done_before_the_total_is_known() {
+    fn the_percentage_is_zero_without_a_total() {
         let progress = Progress::new(Activity::LiveCopy, 0, 0);
         assert_eq!(progress.to_string(), "* disk copy progress: 0.00 %");
     }

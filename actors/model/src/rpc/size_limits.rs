@@ -90,9 +90,9 @@ impl Room {
     }
 
     fn failures(&mut self, failures: &mut Vec<HookFailure>) {
-        self.list(failures, |room, HookFailure { node, script, output }| {
+        self.list(failures, |budget, HookFailure { node, script, output }| {
             for text in [node, script, output] {
-                room.text(text);
+                budget.text(text);
             }
         });
     }
@@ -102,12 +102,12 @@ impl Fault {
     /// Truncates the texts to [`ANSWER_BYTES_MAX`] in total.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut room = Room::new();
-        room.text(&mut self.message);
-        room.failures(&mut self.hooks);
-        room.texts(&mut self.chain);
+        let mut budget = Room::new();
+        budget.text(&mut self.message);
+        budget.failures(&mut self.hooks);
+        budget.texts(&mut self.chain);
         if let Some(FaultDetail::UnknownFilterField(name)) = self.detail.as_deref_mut() {
-            room.text(name);
+            budget.text(name);
         }
         self
     }
@@ -118,22 +118,22 @@ impl CallOutcome {
     /// out-of-band helper has a separate budget of the same size.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut room = Room::new();
+        let mut budget = Room::new();
         if let Some(CallAnswer::Denials(denials)) = &mut self.answer {
-            room.failures(denials);
+            budget.failures(denials);
         }
-        if let Some(CallAnswer::Ran(ran)) = &mut self.answer {
-            cut(&mut ran.output, ANSWER_BYTES_MAX);
+        if let Some(CallAnswer::Ran(program)) = &mut self.answer {
+            cut(&mut program.output, ANSWER_BYTES_MAX);
         }
-        if let Some(CallAnswer::Image(crate::rpc::calls::ImageAnswer::Stored(it))) =
+        if let Some(CallAnswer::Image(crate::rpc::calls::ImageAnswer::Stored(content))) =
             &mut self.answer
         {
-            cut(&mut it.sha256, DETAIL_BYTES_MAX);
+            cut(&mut content.sha256, DETAIL_BYTES_MAX);
         }
-        room.texts(&mut self.warnings);
-        room.texts(&mut self.notes);
+        budget.texts(&mut self.warnings);
+        budget.texts(&mut self.notes);
         if let Some(CallAnswer::Oob(OobAnswer::Health(items))) = &mut self.answer {
-            Room::new().list(items, |room, (item, _)| room.text(item));
+            Room::new().list(items, |budget, (item, _)| budget.text(item));
         }
         self
     }
@@ -142,8 +142,8 @@ impl CallOutcome {
 impl NodeInfo {
     fn shorten(&mut self) {
         self.hypervisors.truncate(HYPERVISORS_MAX);
-        for (_, about) in &mut self.hypervisors {
-            cut(about, DETAIL_BYTES_MAX);
+        for (_, description) in &mut self.hypervisors {
+            cut(description, DETAIL_BYTES_MAX);
         }
         self.pools.truncate(POOLS_MAX);
         for pool in &mut self.pools {
@@ -160,33 +160,40 @@ fn shorten_guests(guests: &mut Vec<GuestReport>) {
 }
 
 /// Parameter descriptions are charged to the budget last, because nothing depends on them.
-fn shorten_definitions(all: &mut Vec<crate::config::os::OsDefinition>, room: &mut Room) {
-    all.truncate(POOLS_MAX);
-    for it in &mut *all {
-        it.api_versions.truncate(POOLS_MAX);
-        it.variants.truncate(POOLS_MAX);
-        it.parameters.truncate(POOLS_MAX);
-        let lists = it.variants.iter_mut().chain(it.parameters.iter_mut().map(|(name, _)| name));
-        let own = [&mut it.name, &mut it.path].into_iter().chain(&mut it.problem);
-        own.chain(lists).for_each(|text| room.text(text));
+fn shorten_definitions(definitions: &mut Vec<crate::config::os::OsDefinition>, budget: &mut Room) {
+    definitions.truncate(POOLS_MAX);
+    for os in &mut *definitions {
+        os.api_versions.truncate(POOLS_MAX);
+        os.variants.truncate(POOLS_MAX);
+        os.parameters.truncate(POOLS_MAX);
+        let lists = os.variants.iter_mut().chain(os.parameters.iter_mut().map(|(name, _)| name));
+        let fields = [&mut os.name, &mut os.path].into_iter().chain(&mut os.problem);
+        for text in fields.chain(lists) {
+            budget.text(text);
+        }
     }
-    all.iter_mut().flat_map(|it| &mut it.parameters).for_each(|(_, text)| room.text(text));
+    for (_, description) in definitions.iter_mut().flat_map(|os| &mut os.parameters) {
+        budget.text(description);
+    }
 }
 
 impl Examination {
-    fn shorten(&mut self, room: &mut Room) {
-        self.drbd_version.iter_mut().chain([&mut self.version]).for_each(|it| room.text(it));
-        room.list(&mut self.problems, |room, problem| {
-            room.text(&mut problem.text);
-            room.text(&mut problem.fix);
+    fn shorten(&mut self, budget: &mut Room) {
+        if let Some(drbd_version) = &mut self.drbd_version {
+            budget.text(drbd_version);
+        }
+        budget.text(&mut self.version);
+        budget.list(&mut self.problems, |budget, problem| {
+            budget.text(&mut problem.text);
+            budget.text(&mut problem.fix);
         });
         shorten_definitions(&mut self.definitions, &mut Room::new());
         Room::new().texts(&mut self.unknown_volumes);
         self.unknown_replicas.truncate(POOLS_MAX);
         self.disks.truncate(VOLUMES_MAX);
         for (_, defect) in &mut self.disks {
-            if let DiskDefect::Unknown(why) = defect {
-                room.text(why);
+            if let DiskDefect::Unknown(reason) = defect {
+                budget.text(reason);
             }
         }
     }
@@ -197,17 +204,19 @@ impl Fact {
     /// output is left unchanged, because only the master runs it and the output is not stored.
     #[must_use]
     pub fn shortened(mut self) -> Self {
-        let mut room = Room::new();
+        let mut budget = Room::new();
         match &mut self {
             Self::Node(info) => info.shorten(),
             Self::Guest(Some(guest)) => cut(&mut guest.accelerator, DETAIL_BYTES_MAX),
             Self::Movable(Some(guest)) => {
                 cut(&mut guest.report.accelerator, DETAIL_BYTES_MAX);
-                room.text(&mut guest.version);
-                guest.machine.iter_mut().for_each(|machine| room.text(machine));
+                budget.text(&mut guest.version);
+                if let Some(machine) = &mut guest.machine {
+                    budget.text(machine);
+                }
             }
             Self::Guests(guests) => shorten_guests(guests),
-            Self::CanRun { warnings: lines } | Self::Remarks { lines, .. } => room.texts(lines),
+            Self::CanRun { warnings: lines } | Self::Remarks { lines, .. } => budget.texts(lines),
             Self::StorageUnits(units) => {
                 units.truncate(VOLUMES_MAX);
                 units.iter_mut().for_each(|unit| cut(&mut unit.name, DETAIL_BYTES_MAX));
@@ -222,15 +231,18 @@ impl Fact {
             }
             Self::Providers(providers) => {
                 providers.truncate(POOLS_MAX);
-                for it in providers {
-                    it.parameters.truncate(POOLS_MAX);
-                    let parameters = it.parameters.iter_mut().flat_map(|(key, text)| [key, text]);
-                    let own = [&mut it.name, &mut it.path].into_iter().chain(&mut it.problem);
-                    own.chain(parameters).for_each(|text| room.text(text));
+                for provider in providers {
+                    provider.parameters.truncate(POOLS_MAX);
+                    let parameters =
+                        provider.parameters.iter_mut().flat_map(|(key, text)| [key, text]);
+                    let fields = [&mut provider.name, &mut provider.path]
+                        .into_iter()
+                        .chain(&mut provider.problem);
+                    fields.chain(parameters).for_each(|text| budget.text(text));
                 }
             }
-            Self::Examination(found) => found.shorten(&mut room),
-            Self::OsDefinitions(all) => shorten_definitions(all, &mut room),
+            Self::Examination(report) => report.shorten(&mut budget),
+            Self::OsDefinitions(definitions) => shorten_definitions(definitions, &mut budget),
             Self::Exports(names) => {
                 names.truncate(GUESTS_MAX);
                 names.iter_mut().for_each(|name| cut(name, DETAIL_BYTES_MAX));
@@ -238,18 +250,20 @@ impl Fact {
             Self::Backups(ids) => ids.truncate(10 * crate::config::backups::CATALOG_ROWS_MAX),
             Self::Catalog(rows) => rows.truncate(crate::config::backups::CATALOG_ROWS_MAX),
             // A truncated export would describe a different instance, so reject it instead.
-            Self::Export(Some(found)) => {
-                let names: usize = found.dump_bytes.keys().map(|it| it.len() + 8).sum();
-                if found.path.len() + names + found.config.to_text().len() > 2 * CONFIG_BYTES_MAX {
+            Self::Export(Some(export)) => {
+                let names_bytes: usize = export.dump_bytes.keys().map(|name| name.len() + 8).sum();
+                if export.path.len() + names_bytes + export.config.to_text().len()
+                    > 2 * CONFIG_BYTES_MAX
+                {
                     return Self::No { reason: "the export's config.ini is too large".into() };
                 }
             }
-            Self::DelaySocket { path } => room.text(path),
+            Self::DelaySocket { path } => budget.text(path),
             Self::Hooks(scripts) => {
-                room.texts(&mut scripts.pre);
-                room.texts(&mut scripts.post);
+                budget.texts(&mut scripts.pre);
+                budget.texts(&mut scripts.post);
             }
-            Self::No { reason } | Self::Unreachable { reason } => room.text(reason),
+            Self::No { reason } | Self::Unreachable { reason } => budget.text(reason),
             Self::Guest(None)
             | Self::Export(None)
             | Self::BootId(_)
@@ -302,7 +316,7 @@ mod tests {
     const SLACK_BYTES: usize = 4 * 1024;
 
     #[test]
-    fn whatever_a_node_says_is_small_when_it_has_arrived() {
+    fn oversized_answers_are_truncated() {
         let long = || "é".repeat(1 << 20);
         let many = || vec![String::new(); 1 << 18];
         let failure = || HookFailure { node: long(), script: long(), output: long() };
@@ -328,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_refused_has_refused_however_much_was_said() {
+    fn hook_denials_survive_truncation() {
         let denial = HookFailure { node: "n".into(), script: "s".into(), output: "no".into() };
         let notes = vec!["x".repeat(ANSWER_BYTES_MAX); 9];
         let answer = CallAnswer::Denials(vec![denial]);
@@ -337,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_honest_node_says_stays_as_it_is() {
+    fn normal_answers_are_unchanged() {
         let outcome = CallOutcome::with_notes(vec!["emulated: no /dev/kvm".into(); 100]);
         assert_eq!(outcome.clone().shortened(), outcome);
         let fault = Fault::new(FaultCode::EnvironmentError, "x".repeat(8 * 1024)).within("start");

@@ -49,8 +49,9 @@ impl Wording<'_> {
     pub fn apply(&self, part: &mut VerdictPart) {
         if self.simulate_errors {
             let sections = if part.group.is_some() { OF_GROUP } else { OF_CLUSTER };
-            let is_here = |code: &&Code| sections.iter().any(|(it, _)| *it == code.section());
-            part.findings.extend(Code::ALL.iter().filter(is_here).map(|code| {
+            let belongs_to_part =
+                |code: &&Code| sections.iter().any(|(section, _)| *section == code.section());
+            part.findings.extend(Code::ALL.iter().filter(belongs_to_part).map(|code| {
                 let fix = "leave out --debug-simulate-errors".to_owned();
                 let problem = Problem::new(*code, "this error is simulated".to_owned(), fix);
                 Finding { object: "simulated".to_owned(), problem, since: None, cause: None }
@@ -81,14 +82,22 @@ impl Wording<'_> {
             lines.push("* Empty node group, skipping verification".to_owned());
             return lines;
         }
-        let oldest = part.nodes.iter().filter_map(|(_, at)| *at).min().filter(|at| *at < now);
-        let oldest = oldest.map(|at| format!(", oldest result from {} ago", age(at, now)));
+        let oldest = part
+            .nodes
+            .iter()
+            .filter_map(|(_, checked_at)| *checked_at)
+            .min()
+            .filter(|checked_at| *checked_at < now);
+        let oldest =
+            oldest.map(|checked_at| format!(", oldest result from {} ago", age(checked_at, now)));
         let n_nodes = part.nodes.len();
         let oldest = oldest.unwrap_or_default();
         lines.push(format!("* Gathering data ({n_nodes} nodes{oldest})"));
-        for (node, at) in part.nodes.iter().filter(|_| self.verbose) {
-            lines.push(match at {
-                Some(at) => format!("* Node {node} was examined {} ago", age(*at, now)),
+        for (node, checked_at) in part.nodes.iter().filter(|_| self.verbose) {
+            lines.push(match checked_at {
+                Some(checked_at) => {
+                    format!("* Node {node} was examined {} ago", age(*checked_at, now))
+                }
                 None => format!("* Node {node} was not examined"),
             });
         }
@@ -114,7 +123,9 @@ impl Wording<'_> {
                 continue;
             }
             lines.push((*heading).to_owned());
-            for finding in part.findings.iter().filter(|it| it.problem.code.section() == *section) {
+            for finding in
+                part.findings.iter().filter(|finding| finding.problem.code.section() == *section)
+            {
                 lines.push(self.line(finding));
                 let Some(since) = finding.since.filter(|_| !self.error_codes) else { continue };
                 let after = finding.cause.as_ref().map(|cause| format!(", after {cause}"));
@@ -186,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_says_what_to_do_and_since_when() {
+    fn a_finding_shows_its_fix_and_age() {
         let lines =
             ["  - ERROR: node node2: bad; run `it`", "    first seen 10 min ago, after job 7"];
         assert_eq!(said(Wording::default(), part(Code::NodeRpc, "bad")).0, lines);

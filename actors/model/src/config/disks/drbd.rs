@@ -106,9 +106,9 @@ impl InheritedValue for DrbdBarriers {
     }
 
     fn to_text(&self) -> String {
-        let all = [(self.no_barrier, 'b'), (self.no_drain, 'd'), (self.no_flushes, 'f')];
+        let flags = [(self.no_barrier, 'b'), (self.no_drain, 'd'), (self.no_flushes, 'f')];
         let letters: String =
-            all.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+            flags.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
         if letters.is_empty() { "n".to_owned() } else { letters }
     }
 }
@@ -178,9 +178,10 @@ impl DrbdLink {
 
     /// The ports that the link reserves.
     pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
-        let of_minor = Some(PORT_FIRST.saturating_add(self.minor)).filter(|it| *it != self.port);
+        let minor_port =
+            Some(PORT_FIRST.saturating_add(self.minor)).filter(|port| *port != self.port);
         let is_chosen = self.port != 0;
-        of_minor.into_iter().chain([self.port]).filter(move |_| is_chosen)
+        minor_port.into_iter().chain([self.port]).filter(move |_| is_chosen)
     }
 }
 
@@ -268,7 +269,7 @@ mod tests {
 
     // covers: D81
     #[test]
-    fn metadata_describes_twice_its_disk_and_stays_within_what_was_measured() {
+    fn metadata_covers_twice_the_disk_size_and_stays_within_the_measured_limit() {
         assert_eq!(drbd_metadata_for(MiB(50 * 1024)), MiB(128));
         assert!(drbd_size_max(MiB(128)) <= MiB(4_193_152));
         for tebibytes in [1, 2, 4, 5, 64] {
@@ -279,7 +280,7 @@ mod tests {
 
     // covers: D53 D54
     #[test]
-    fn a_minor_keeps_its_port_when_the_link_gets_another() {
+    fn the_port_of_a_minor_stays_reserved_when_the_link_gets_another_port() {
         let ports = |minor, port| DrbdLink { minor, port, ..DrbdLink::default() }.ports();
         assert_eq!(ports(0, 0).count(), 0);
         assert_eq!(ports(7, 11_007).collect::<Vec<_>>(), [11_007]);

@@ -24,8 +24,8 @@ pub(crate) const RULES: Rules = Rules {
 /// The path of a new disk, in the same layout as in Ganeti.
 pub(crate) fn path(new: &NewDisk<'_>) -> String {
     let NewDisk { uuid, index, instance, pool, directory, .. } = new;
-    let below = directory.map_or(String::new(), |directory| format!("{directory}/"));
-    format!("{pool}/{below}{instance}/{uuid}.file.disk{index}")
+    let subdirectory = directory.map_or(String::new(), |directory| format!("{directory}/"));
+    format!("{pool}/{subdirectory}{instance}/{uuid}.file.disk{index}")
 }
 
 /// The path of an existing disk. It also serves as the pool: its file system has the free space.

@@ -112,8 +112,8 @@ pub const ACCESS: &str = "access";
 impl NewDisk<'_> {
     /// Whether the hypervisor connects to the storage directly.
     fn is_userspace(&self, inherited: DiskAccess) -> bool {
-        let own = self.ext_params.get(ACCESS).and_then(|text| DiskAccess::parse(text));
-        own.unwrap_or(inherited) == DiskAccess::Userspace
+        let overridden = self.ext_params.get(ACCESS).and_then(|text| DiskAccess::parse(text));
+        overridden.unwrap_or(inherited) == DiskAccess::Userspace
     }
 }
 
@@ -166,13 +166,7 @@ macro_rules! templates {
             $name $({ $($(#[$field_doc])* $field: $type,)* })?,)*
         }
 
-pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
-    let mut seen = BTreeSet::new();
-    let names = templates.iter().map(|template| template.in_ganeti());
-    names.filter(|name| seen.insert(*name)).collect()
-}
-
-impl DiskLocation {
+        impl DiskLocation {
             /// The template of a disk at this location.
             #[must_use]
             pub fn template(&self) -> DiskTemplate {
@@ -260,6 +254,13 @@ templates! {
     FakeMirrored "fake-mirrored" = fake_mirrored
 }
 
+/// Returns Ganeti's names for these templates as a JSON list without duplicates.
+pub(crate) fn templates_in_ganeti(templates: &[DiskTemplate]) -> Value {
+    let mut seen = BTreeSet::new();
+    let names = templates.iter().map(|template| template.in_ganeti());
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
 impl DiskTemplate {
     /// The capabilities of the template's storage.
     #[must_use]
@@ -311,8 +312,8 @@ impl DiskTemplate {
 
     /// The inverse of [`Self::as_str`].
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|template| template.as_str() == word)
+    pub fn from_word(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|template| template.as_str() == name)
     }
 }
 
@@ -360,10 +361,10 @@ impl DiskLocation {
 
     /// Applies the user's `metavg` and `spindles` options, if the template supports them.
     #[must_use]
-    pub fn with(mut self, metavg: Option<&String>, wanted: Option<u32>) -> Self {
+    pub fn with(mut self, metavg: Option<&String>, n_spindles: Option<u32>) -> Self {
         match (&mut self, metavg) {
             (Self::Drbd { meta_group, .. }, Some(metavg)) => meta_group.clone_from(metavg),
-            (Self::Plain { spindles, .. }, _) => *spindles = wanted.or(*spindles),
+            (Self::Plain { spindles, .. }, _) => *spindles = n_spindles.or(*spindles),
             _ => {}
         }
         self
@@ -379,8 +380,9 @@ impl DiskLocation {
             *path = format!("{}/{name}/{file}", directory.rsplit_once('/')?.0);
         }
         let template = self.template();
-        let records = template.is_files() || template.is_on_lvm() || template == DiskTemplate::Ext;
-        records.then_some(moved)
+        let records_name =
+            template.is_files() || template.is_on_lvm() || template == DiskTemplate::Ext;
+        records_name.then_some(moved)
     }
 
     /// The location of a copy with the id `disk`, for node-local and `ext` disks.
@@ -448,7 +450,9 @@ mod tests {
         cluster.shared_file_storage_dir = "/srv/shared".into();
         cluster.settings.vg_name = Some("vg0".into());
         let instance = InstanceName::new("web1.t").expect("valid");
-        for template in DiskTemplate::ALL.into_iter().filter(|one| *one != DiskTemplate::Diskless) {
+        for template in
+            DiskTemplate::ALL.into_iter().filter(|template| *template != DiskTemplate::Diskless)
+        {
             let rules = template.rules();
             let pool = (rules.pool)(&cluster);
             let new = NewDisk {

@@ -125,6 +125,8 @@ impl DiskOverrides {
     /// The parameters that are set, as canonical text by template and name.
     #[must_use]
     pub fn to_texts(&self) -> BTreeMap<String, BTreeMap<String, String>> {
-        self.iter().map(|(template, own)| (template.to_owned(), own.to_texts())).collect()
+        self.iter()
+            .map(|(template, overrides)| (template.to_owned(), overrides.to_texts()))
+            .collect()
     }
 }

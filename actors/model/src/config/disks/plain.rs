@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_lvm_refuses_are_refused_before_it_is_asked() {
+    fn names_that_lvm_would_reject_are_rejected_in_advance() {
         for good in ["xenvg", "a.b-c_d", "a+b", ".ab", "_ab", "my-snapshot"] {
             assert_eq!(check_group_name(good), Ok(()), "{good}");
         }

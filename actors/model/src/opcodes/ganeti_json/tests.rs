@@ -8,13 +8,13 @@ use super::*;
 const ID: &str = "00000000-0000-4000-8000-000000000001";
 
 /// A minimal document for each opcode.
-fn smallest() -> Vec<Value> {
-    OpCode::smallest()
+fn minimal_documents() -> Vec<Value> {
+    OpCode::minimal_documents()
 }
 
 /// The minimal document for the opcode `op_id`.
 fn of(op_id: &str) -> Value {
-    let found = smallest().into_iter().find(|document| document["OP_ID"] == op_id);
+    let found = minimal_documents().into_iter().find(|document| document["OP_ID"] == op_id);
     found.unwrap_or_else(|| panic!("{op_id} is not there"))
 }
 
@@ -45,8 +45,8 @@ fn filled(document: &Value) -> Map<String, Value> {
 
 // covers: O90
 #[test]
-fn every_opcode_is_read_as_it_is_shown() {
-    for document in smallest() {
+fn every_opcode_round_trips() {
+    for document in minimal_documents() {
         let request = read(&document);
         let shown = request.input_fields();
         assert_eq!(read(&shown), request, "{shown}");
@@ -56,7 +56,7 @@ fn every_opcode_is_read_as_it_is_shown() {
 
 // covers: O31
 #[test]
-fn what_was_said_of_an_instance_is_read_again() {
+fn instance_create_fields_round_trip() {
     let document = json!({
         "OP_ID": "OP_INSTANCE_CREATE", "instance_name": "web1", "mode": "create",
         "disk_template": "file", "pnode": "node1", "hypervisor": "kvm", "start": true,
@@ -84,7 +84,7 @@ fn what_was_said_of_an_instance_is_read_again() {
 // covers: O90
 #[test]
 fn every_opcode_refuses_a_field_that_it_does_not_have() {
-    for document in smallest() {
+    for document in minimal_documents() {
         let error = refused(&with(&document, "colour", json!("red")));
         let text = error.to_string();
         assert!(matches!(&error, OpJsonError::UnknownField { field, .. } if field == "colour"));
@@ -96,7 +96,7 @@ fn every_opcode_refuses_a_field_that_it_does_not_have() {
 #[test]
 fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
     let wrong = json!([{ "x": [1] }]);
-    for document in smallest() {
+    for document in minimal_documents() {
         for field in filled(&document).keys().filter(|field| *field != "OP_ID") {
             let error = refused(&with(&document, field, wrong.clone()));
             match &error {
@@ -115,10 +115,10 @@ fn every_field_of_every_opcode_refuses_a_value_of_another_type() {
 
 // covers: O90
 #[test]
-fn nothing_said_of_a_field_is_the_same_as_null() {
-    for document in smallest() {
-        let given = document.as_object().expect("an object");
-        for field in filled(&document).keys().filter(|field| !given.contains_key(*field)) {
+fn a_missing_field_equals_null() {
+    for document in minimal_documents() {
+        let required = document.as_object().expect("an object");
+        for field in filled(&document).keys().filter(|field| !required.contains_key(*field)) {
             let null = with(&document, field, Value::Null);
             assert_eq!(read(&null), read(&document), "{field} of {document}");
         }
@@ -127,8 +127,8 @@ fn nothing_said_of_a_field_is_the_same_as_null() {
 
 // covers: O91 O92 O93 O94 O95 O96
 #[test]
-fn every_opcode_takes_what_all_have() {
-    for document in smallest() {
+fn every_opcode_accepts_the_common_parameters() {
+    for document in minimal_documents() {
         let mut document = document;
         for (field, value) in [
             ("dry_run", json!(true)),
@@ -145,9 +145,9 @@ fn every_opcode_takes_what_all_have() {
         assert!(common.dry_run && common.debug_level == 2 && common.priority == -10);
         assert_eq!(common.comment.as_deref(), Some("by hand"));
         assert_eq!(common.reason[0].text, "maintenance");
-        let back: Vec<(u64, Option<u32>)> =
-            common.depends.iter().map(|one| (one.job.0, one.back)).collect();
-        assert_eq!(back, [(7, None), (8, None), (0, Some(1))]);
+        let dependencies: Vec<(u64, Option<u32>)> =
+            common.depends.iter().map(|dependency| (dependency.job.0, dependency.back)).collect();
+        assert_eq!(dependencies, [(7, None), (8, None), (0, Some(1))]);
         let states = [JobStatus::Error, JobStatus::Canceled];
         assert_eq!(common.depends[2].states, states);
         let shown = request.input_fields();
@@ -158,7 +158,7 @@ fn every_opcode_takes_what_all_have() {
 
 // covers: O92 O93 O94 O95 O96
 #[test]
-fn what_all_have_is_refused_where_it_is_wrong() {
+fn invalid_common_parameters_are_rejected() {
     let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": 1 });
     for (field, value) in [
         ("priority", json!(5)),
@@ -190,7 +190,7 @@ fn what_all_have_is_refused_where_it_is_wrong() {
 
 // covers: O97
 #[test]
-fn an_id_beside_a_name_is_what_the_name_must_mean() {
+fn a_uuid_next_to_a_name_becomes_a_precondition() {
     for (document, field, node) in [
         (of("OP_INSTANCE_STARTUP"), "instance_uuid", false),
         (of("OP_NODE_REMOVE"), "node_uuid", true),
@@ -211,7 +211,7 @@ fn an_id_beside_a_name_is_what_the_name_must_mean() {
 
 // covers: O97 O66
 #[test]
-fn several_ids_stand_beside_as_many_names() {
+fn uuid_lists_must_match_name_lists_in_length() {
     let delay = json!({ "OP_ID": "OP_TEST_DELAY", "duration": 1, "on_nodes": ["n1", "n2"] });
     let request = read(&with(&delay, "on_node_uuids", json!([ID, ID])));
     assert_eq!(request.common.expected.len(), 2);
@@ -222,7 +222,7 @@ fn several_ids_stand_beside_as_many_names() {
 
 // covers: O97
 #[test]
-fn an_id_without_a_name_is_the_name_of_a_node_and_of_no_instance() {
+fn a_uuid_alone_selects_a_node_but_not_an_instance() {
     let OpCode::NodeRemove(op) = read(&json!({ "OP_ID": "OP_NODE_REMOVE", "node_uuid": ID })).op
     else {
         panic!("another opcode");
@@ -235,7 +235,7 @@ fn an_id_without_a_name_is_the_name_of_a_node_and_of_no_instance() {
 
 // covers: O90
 #[test]
-fn what_is_no_opcode_says_so() {
+fn invalid_documents_get_specific_errors() {
     for (document, text) in [
         (json!([]), "not a list"),
         (json!("OP_TEST_DELAY"), "not a string"),
@@ -274,7 +274,7 @@ fn hidden_parameters_are_read_and_shown_without_their_values() {
 }
 
 #[test]
-fn what_comes_later_may_only_say_that_it_is_not_wanted() {
+fn unsupported_fields_accept_only_their_fixed_value() {
     let create = of("OP_INSTANCE_CREATE");
     assert_eq!(read(&with(&create, "forthcoming", json!(false))), read(&create));
     for (field, value) in [("forthcoming", json!(true)), ("commit", json!(true))] {
@@ -284,7 +284,7 @@ fn what_comes_later_may_only_say_that_it_is_not_wanted() {
 }
 
 #[test]
-fn parameters_are_refused_as_where_they_are_typed() {
+fn invalid_parameters_get_the_command_line_errors() {
     let create = of("OP_INSTANCE_CREATE");
     let error = refused(&with(&create, "beparams", json!({ "vcpus": "two" }))).to_string();
     assert!(error.contains("'vcpus' (value two) is not a valid integer"), "{error}");

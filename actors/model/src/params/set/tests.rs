@@ -5,12 +5,12 @@ use super::*;
 
 // covers: H1 H65 H115
 #[test]
-fn there_are_all_parameters_with_defaults_that_they_accept() {
+fn all_parameters_are_declared_with_valid_defaults() {
     assert_eq!(KvmParams::SPECS.len(), 73);
     for spec in KvmParams::SPECS.iter().chain(FakeParams::SPECS) {
         assert!(spec.kind.takes(spec.default), "{}", spec.name);
-        let read = spec.kind.read(&spec.default.to_text());
-        assert_eq!(read.as_ref().map(ParamValue::as_ref), Some(spec.default), "{}", spec.name);
+        let parsed = spec.kind.read(&spec.default.to_text());
+        assert_eq!(parsed.as_ref().map(ParamValue::as_ref), Some(spec.default), "{}", spec.name);
     }
     let mut names: Vec<&str> = KvmParams::SPECS.iter().map(|spec| spec.name).collect();
     names.sort_unstable();
@@ -19,46 +19,49 @@ fn there_are_all_parameters_with_defaults_that_they_accept() {
 }
 
 #[test]
-fn only_what_differs_is_encoded() {
-    let mut over = KvmOverrides::default();
-    assert_eq!(serde_json::to_string(&over).expect("encodes"), "{}");
+fn only_overrides_and_non_default_values_are_encoded() {
+    let mut overrides = KvmOverrides::default();
+    assert_eq!(serde_json::to_string(&overrides).expect("encodes"), "{}");
     assert_eq!(serde_json::to_string(&KvmParams::default()).expect("encodes"), "{}");
-    over.set("acpi", "true").expect("accepted");
-    assert_eq!(serde_json::to_string(&over).expect("encodes"), r#"{"acpi":true}"#);
-    assert_eq!(serde_json::to_string(&over.over(&KvmParams::default())).expect("encodes"), "{}");
+    overrides.set("acpi", "true").expect("accepted");
+    assert_eq!(serde_json::to_string(&overrides).expect("encodes"), r#"{"acpi":true}"#);
+    assert_eq!(
+        serde_json::to_string(&overrides.over(&KvmParams::default())).expect("encodes"),
+        "{}"
+    );
 }
 
 #[test]
-fn encodings_come_back() {
-    let mut over = KvmOverrides::default();
+fn overrides_and_filled_sets_round_trip() {
+    let mut overrides = KvmOverrides::default();
     for (name, text) in [("vga", "std"), ("acpi", "false"), ("cpu_cores", "2"), ("vga", "qxl")] {
-        over.set(name, text).expect("accepted");
+        overrides.set(name, text).expect("accepted");
     }
-    let back: KvmOverrides =
-        gantry_wire::decode(&gantry_wire::encode(&over).expect("encodes")).expect("decodes");
-    assert_eq!(back, over);
-    assert_eq!(back.get("vga"), Some(ParamRef::Text("qxl")));
-    let filled = over.over(&KvmParams::default());
-    let again: KvmParams =
+    let decoded: KvmOverrides =
+        gantry_wire::decode(&gantry_wire::encode(&overrides).expect("encodes")).expect("decodes");
+    assert_eq!(decoded, overrides);
+    assert_eq!(decoded.get("vga"), Some(ParamRef::Text("qxl")));
+    let filled = overrides.over(&KvmParams::default());
+    let decoded_filled: KvmParams =
         gantry_wire::decode(&gantry_wire::encode(&filled).expect("encodes")).expect("decodes");
-    assert_eq!(again, filled);
-    assert_eq!((again.cpu_cores, again.acpi), (2, false));
+    assert_eq!(decoded_filled, filled);
+    assert_eq!((decoded_filled.cpu_cores, decoded_filled.acpi), (2, false));
 }
 
 #[test]
-fn what_a_later_program_has_set_is_passed_over() {
-    let later = r#"{"acpi":false,"not_yet":{"known":[1]},"vga":null}"#;
-    let over: KvmOverrides = serde_json::from_str(later).expect("readable");
-    assert_eq!(over.rows().into_iter().collect::<Vec<_>>(), [("acpi", "False".to_owned())]);
+fn unknown_parameters_are_skipped_when_decoding() {
+    let newer = r#"{"acpi":false,"not_yet":{"known":[1]},"vga":null}"#;
+    let overrides: KvmOverrides = serde_json::from_str(newer).expect("readable");
+    assert_eq!(overrides.rows().into_iter().collect::<Vec<_>>(), [("acpi", "False".to_owned())]);
     assert!(serde_json::from_str::<KvmOverrides>(r#"{"acpi":"x"}"#).is_err());
 }
 
 #[test]
-fn a_wrong_name_lists_the_right_ones_and_a_wrong_value_what_is_accepted() {
-    let mut over = HvOverrides::none(HypervisorKind::Kvm);
-    let error = over.set("acpy", "true").expect_err("unknown");
+fn errors_list_the_valid_names_and_values() {
+    let mut overrides = HvOverrides::none(HypervisorKind::Kvm);
+    let error = overrides.set("acpy", "true").expect_err("unknown");
     assert!(error.to_string().contains("acpi"), "{error}");
-    let error = over.set("boot_order", "tape").expect_err("unknown");
+    let error = overrides.set("boot_order", "tape").expect_err("unknown");
     let expected = "'boot_order' (value tape) is not one of cdrom, disk, floppy, network";
     assert_eq!(error.to_string(), expected);
 }
@@ -70,7 +73,7 @@ fn overrides_are_small() {
 }
 
 #[test]
-fn an_unknown_word_is_refused_when_it_is_decoded() {
+fn an_unknown_word_is_rejected_when_decoding() {
     let encoded = r#"{"disk_type":"tape"}"#;
     let errors = [
         serde_json::from_str::<KvmOverrides>(encoded).expect_err("unknown"),

@@ -128,7 +128,8 @@ impl Node<'_> {
 
 fn field<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<String, A::Error> {
     let name: String = needed(list.next_element()?, "the name of a field")?;
-    short(&name).map(|()| name)
+    short(&name)?;
+    Ok(name)
 }
 
 fn value<'de, A: SeqAccess<'de>>(list: &mut A) -> Result<FilterValue, A::Error> {

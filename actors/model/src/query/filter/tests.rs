@@ -14,7 +14,7 @@ fn refused(value: &Value) -> String {
 
 // covers: C212
 #[test]
-fn every_operator_is_read_and_written_as_ganeti_has_it() {
+fn every_operator_round_trips_in_ganetis_format() {
     for form in [
         json!(["&"]),
         json!(["|"]),
@@ -38,12 +38,12 @@ fn every_operator_is_read_and_written_as_ganeti_has_it() {
 
 // covers: C212
 #[test]
-fn the_old_equal_sign_is_read() {
+fn a_single_equals_sign_is_an_alias() {
     assert_eq!(read(&json!(["=", "name", "a"])), read(&json!(["==", "name", "a"])));
 }
 
 #[test]
-fn what_is_no_filter_is_refused_with_the_reason() {
+fn malformed_filters_are_rejected_with_a_reason() {
     for (form, expected) in [
         (json!("name"), "expected a filter"),
         (json!([]), "lacks an operator"),
@@ -65,7 +65,7 @@ fn what_is_no_filter_is_refused_with_the_reason() {
 }
 
 #[test]
-fn limits_hold_for_what_is_read_and_for_what_is_made() {
+fn limits_apply_to_parsed_and_constructed_filters() {
     let leaf = json!(["?", "a"]);
     let nested = |n: usize| (0..n).fold(leaf.clone(), |inner, _| json!(["!", inner]));
     assert!(read(&nested(FILTER_DEPTH_MAX - 1)).is_ok());
@@ -87,21 +87,21 @@ fn limits_hold_for_what_is_read_and_for_what_is_made() {
     assert!(refused(&json!(["?", long])).contains("bytes"));
 
     let leaf = Filter::IsTrue { field: "a".into() };
-    let made = |filter: Filter| filter.check_limits().expect_err("beyond");
+    let exceeded_limit = |filter: Filter| filter.check_limits().expect_err("exceeds a limit");
     let deep = (0..FILTER_DEPTH_MAX).fold(leaf.clone(), |inner, _| Filter::Not(Box::new(inner)));
-    assert_eq!(made(deep), FilterLimit::Depth);
-    assert_eq!(made(Filter::All(vec![leaf; FILTER_NODES_MAX])), FilterLimit::Nodes);
-    assert_eq!(made(Filter::IsTrue { field: long.clone() }), FilterLimit::Text);
-    assert_eq!(made(Filter::one_of("a", [FilterValue::Text(long)])), FilterLimit::Text);
+    assert_eq!(exceeded_limit(deep), FilterLimit::Depth);
+    assert_eq!(exceeded_limit(Filter::All(vec![leaf; FILTER_NODES_MAX])), FilterLimit::Nodes);
+    assert_eq!(exceeded_limit(Filter::IsTrue { field: long.clone() }), FilterLimit::Text);
+    assert_eq!(exceeded_limit(Filter::one_of("a", [FilterValue::Text(long)])), FilterLimit::Text);
     let pattern = Pattern::new("x").expect("usable");
     let pattern = Filter::Matches { field: "a".into(), pattern };
     let patterns = Filter::Any(vec![pattern; FILTER_PATTERNS_MAX + 1]);
-    assert_eq!(made(patterns), FilterLimit::Patterns);
+    assert_eq!(exceeded_limit(patterns), FilterLimit::Patterns);
 }
 
 // covers: C208
 #[test]
-fn filters_that_ask_for_names_are_seen() {
+fn filters_that_only_list_names_are_recognized() {
     let names = |form: Value| {
         let filter = read(&form).expect("a filter");
         filter.asks_only_for("name").map(|values| values.into_iter().cloned().collect::<Vec<_>>())

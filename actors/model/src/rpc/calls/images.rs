@@ -70,7 +70,7 @@ impl NodeImage {
 
     pub(super) fn target(&self) -> CallTarget {
         match &self.action {
-            ImageAction::Write { disk: it } => disk(it),
+            ImageAction::Write { disk: volume } => disk(volume),
             _ => self.copies_for().map_or(CallTarget::Node, CallTarget::Instance),
         }
     }

@@ -165,7 +165,10 @@ macro_rules! node_calls {
             }
 
             fn answer(outcome: &CallOutcome) -> Option<&$answer> {
-                match &outcome.answer { Some(CallAnswer::$variant(it)) => Some(it), _ => None }
+                match &outcome.answer {
+                    Some(CallAnswer::$variant(answer)) => Some(answer),
+                    _ => None,
+                }
             }
         })?)*
     };

@@ -39,7 +39,9 @@ impl NodeCall {
 
     /// Visits all private parameters, and the secrets of a move between clusters.
     pub fn visit_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
-        self.metadata_private().into_iter().for_each(&mut visit);
+        if let Some(private) = self.metadata_private() {
+            visit(private);
+        }
         self.visit_transient_private(visit);
     }
 
@@ -54,7 +56,11 @@ impl NodeCall {
                 visit(secret);
                 visit(&mut config.private);
             }
-            Self::InstanceDump(call) => call.foreign.iter_mut().for_each(visit),
+            Self::InstanceDump(call) => {
+                if let Some(handshake) = &mut call.foreign {
+                    visit(handshake);
+                }
+            }
             Self::NodeBackup(call) => {
                 if let BackupAction::Create(new) = &mut call.action {
                     visit(&mut new.config.private);
@@ -84,7 +90,7 @@ impl NodeCall {
         match self {
             Self::InstanceRunOsScript(call) => Some(call),
             Self::InstanceDump(call) => call.script.as_deref_mut(),
-            Self::InstanceRunHelper(call) => call.script.as_mut().map(|it| &mut *it.0),
+            Self::InstanceRunHelper(call) => call.script.as_mut().map(|(script, _)| &mut **script),
             _ => None,
         }
     }
@@ -113,16 +119,16 @@ impl NodeCall {
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunHelper(call) => {
-                let others = call.script.iter_mut().flat_map(|it| &mut it.0.disks);
-                others.chain(&mut call.spec.disks).collect()
+                let script_disks = call.script.iter_mut().flat_map(|(script, _)| &mut script.disks);
+                script_disks.chain(&mut call.spec.disks).collect()
             }
             Self::NodeExport(NodeExport::OfferAbroad { disks, .. }) => disks.iter_mut().collect(),
             Self::InstanceCapture(call) => {
-                call.disks.iter_mut().flat_map(|it| [&mut it.0, &mut it.1]).collect()
+                call.disks.iter_mut().flat_map(|(disk, snapshot)| [disk, snapshot]).collect()
             }
             Self::InstanceDump(call) => {
-                let others = call.script.iter_mut().flat_map(|script| &mut script.disks);
-                others.chain([&mut call.disk]).collect()
+                let script_disks = call.script.iter_mut().flat_map(|script| &mut script.disks);
+                script_disks.chain([&mut call.disk]).collect()
             }
             Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
             Self::InstanceCopyDisks(call) => call.volumes_mut(),
@@ -136,9 +142,9 @@ impl NodeCall {
                 _ => Vec::new(),
             },
             Self::NodeBackup(call) => match &mut call.action {
-                BackupAction::Create(new) => new.disks.iter_mut().map(|it| &mut it.1).collect(),
+                BackupAction::Create(new) => new.disks.iter_mut().map(|(_, disk)| disk).collect(),
                 BackupAction::Restore { disk, .. } => vec![disk],
-                BackupAction::Live(live) => live.disks.iter_mut().map(|it| &mut it.1).collect(),
+                BackupAction::Live(live) => live.disks.iter_mut().map(|(_, disk)| disk).collect(),
                 _ => Vec::new(),
             },
             Self::InstanceReboot(_)
