@@ -1,4 +1,4 @@
-//! The node side as a whole: started and stopped by the daemon.
+//! The node agent, which the daemon starts and stops.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -30,30 +30,32 @@ use crate::tables::grants::DumpFile;
 use crate::tasks::TaskSpawner;
 use crate::transfer::incoming::{GuestDisk, GuestMemory, GuestPages, receive, receive_pages};
 
-/// How long the node may take to find its guests. A thousand of them are asked in some seconds.
-/// Lower fails the start of a busy node after a reboot; higher hides a hypervisor that hangs.
+/// Timeout for adopting the running guests. Querying a thousand guests takes a few seconds. A
+/// shorter timeout would fail the start of a busy node after a reboot; a longer one would hide a
+/// hung hypervisor.
 pub const ADOPT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long opening the journal may take: milliseconds, or seconds when it has to be repaired.
+/// Timeout for opening the journal, which takes milliseconds, or seconds if it needs repair.
 const OPEN_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long blocking work of a backend waits for a thread. Copies of images occupy threads for
-/// minutes; lower fails a disk that would only have to wait, higher hides a storage that hangs.
+/// How long a backend's blocking work waits for a thread. Image copies occupy threads for minutes,
+/// so a shorter timeout would fail operations that only need to wait; a longer one would hide hung
+/// storage.
 const BACKEND_WAIT: Duration = Duration::from_secs(30 * 60);
 
-/// Why the node side did not start. Nothing of it is left running.
+/// Why the node agent did not start. No part of it is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The journal cannot be used.
     #[error("could not open the intent journal")]
     Journal(#[source] JournalError),
-    /// No thread for it.
+    /// No thread was available to open the journal.
     #[error("could not open the intent journal at {0:?}: no thread is available")]
     NoThread(Medium),
-    /// The node's actor was refused.
+    /// An actor could not be spawned.
     #[error("could not start the node's actor")]
     Spawn(#[source] SpawnError),
-    /// Guests of an earlier run could not be looked for.
+    /// The guests of an earlier run could not be listed.
     #[error("could not find the guests of an earlier run within {ADOPT_DEADLINE:?}")]
     Adopt(#[source] Fault),
     /// A hypervisor did not answer at all.
@@ -61,7 +63,7 @@ pub enum StartError {
     AdoptHangs,
 }
 
-/// The running node side. Dropping it changes nothing: the actors belong to the system.
+/// A handle to the running node agent. Dropping it has no effect, as the system owns the actors.
 pub struct NodeSide {
     system: System,
     env: Arc<NodeEnv>,
@@ -74,8 +76,8 @@ impl std::fmt::Debug for NodeSide {
     }
 }
 
-/// Serves a bulk stream beside the node's actor. If that refuses, the peer sees its stream end, and
-/// its job fails or asks again.
+/// Serves a bulk stream in a task of the node actor. If the task cannot be spawned, the peer sees
+/// the stream end, and its job fails or retries.
 fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
     if let Some(tasks) = env.tasks.get() {
         let _refused = tasks.spawn(serve);
@@ -83,10 +85,11 @@ fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
 }
 
 impl NodeSide {
-    /// Opens the journal that a node is to be started with.
+    /// Opens the journal to pass to [`Self::start`].
     ///
     /// # Errors
-    /// When it cannot be used: a node that does not know what it did must not act.
+    /// [`StartError::Journal`] or [`StartError::NoThread`]. A node must not operate without a
+    /// record of what it has done.
     pub async fn open_journal(system: &System, config: &NodeConfig) -> Result<Journal, StartError> {
         let platform = system.platform();
         let medium = config.journal.clone();
@@ -98,10 +101,12 @@ impl NodeSide {
         opened.await.map_err(|_| StartError::NoThread(medium))?.map_err(StartError::Journal)
     }
 
-    /// Adopts the guests that run, and then takes calls.
+    /// Adopts the running guests, and then starts accepting calls.
     ///
     /// # Errors
-    /// When the guests cannot be found: a node that does not know what it runs must not act.
+    /// [`StartError::Adopt`] or [`StartError::AdoptHangs`] if the guests cannot be listed, because
+    /// a node must not operate without knowing them. [`StartError::Spawn`] if an actor cannot
+    /// start.
     pub async fn start(
         system: &System,
         config: NodeConfig,
@@ -120,7 +125,7 @@ impl NodeSide {
         };
         let actor = system.spawn(path.clone(), SpawnOptions::default(), make);
         let actor = actor.map_err(StartError::Spawn)?;
-        // Set once: both are made here.
+        // These cannot be set yet, because both cells were created above.
         let _unset = env.tasks.set(TaskSpawner::new(actor.clone()));
         let _unset = refs.node.set(actor);
         if let Err(error) = until_ready(ready).await {
@@ -130,7 +135,7 @@ impl NodeSide {
         system.set_activator("instance", activator(Arc::clone(&env), Arc::clone(&refs)));
         let desk_env = Arc::clone(&env);
         let desk_refs = Arc::clone(&refs);
-        // One that cannot live must not take the node down.
+        // A failure of these actors must not take the node down.
         let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
         let options =
             || SpawnOptions { parent: Some(path.clone()), supervision, ..SpawnOptions::default() };
@@ -144,10 +149,10 @@ impl NodeSide {
         Ok(Self { system: system.clone(), env, refs })
     }
 
-    /// Lets guests come from other nodes and go there, once the system has its link.
+    /// Enables migrations and other bulk transfers. Call it once the system has its link.
     ///
     /// # Errors
-    /// When it has none.
+    /// [`BulkError`] if the system has no link.
     pub fn connect(&self) -> Result<(), BulkError> {
         self.accept_migrations()?;
         self.accept_copies()?;
@@ -159,14 +164,14 @@ impl NodeSide {
             },
         )?;
         if let Some(link) = self.system.link() {
-            // Set once: a node has one link as long as it runs.
+            // A node keeps the same link for as long as it runs, so a second call changes nothing.
             let _known = self.env.link.set(Arc::downgrade(&link));
         }
         Ok(())
     }
 
-    /// Takes bulk streams of one kind: `check` decides whether the peer may open one, and `take`
-    /// gets it. Both run on the network thread and must return at once.
+    /// Accepts bulk streams of one kind. `check` decides whether the peer may open a stream, and
+    /// `serve` receives it. Both run on the network thread and must not block.
     fn accept<Kind: BulkKind, Granted: 'static, Refusal: std::error::Error + 'static>(
         &self,
         check: impl Fn(&NodeEnv, &Peer, &Kind::Header) -> Result<Granted, Refusal>
@@ -193,7 +198,7 @@ impl NodeSide {
         )
     }
 
-    /// Takes the memory and the disks of guests that move here.
+    /// Accepts the memory and the disks of incoming migrations.
     fn accept_migrations(&self) -> Result<(), BulkError> {
         self.accept::<GuestMemory, _, _>(
             |env, peer, coming| env.arrivals.check(peer, coming),
@@ -254,18 +259,17 @@ impl NodeSide {
         )
     }
 
-    /// Reports to the leader at once, whoever it is now, and waits at most `patience` until it has
-    /// taken a report; says whether it has. Before that, lists show the guests of this node as
-    /// those of one that does not answer.
+    /// Reports to the current leader immediately, and waits at most `timeout` until a report has
+    /// been accepted. Returns whether one has. Until then, lists show this node as unreachable.
     pub async fn report(&self, patience: Duration) -> bool {
         let mut reported = self.env.reported.subscribe();
         let Some(actor) = self.refs.node.get() else { return false };
-        // Refused only by an actor that ends; then there is nothing to wait for.
+        // This fails only if the actor is stopping, and then there is nothing to wait for.
         let asked = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
         asked && tokio::time::timeout(patience, reported.wait_for(|done| *done)).await.is_ok()
     }
 
-    /// Notes how far the log of the cluster has come, so that an older copy of it is told from it.
+    /// Records the latest revision of the Raft log, so that an older copy of the log is detected.
     pub async fn note_revision(&self, revision: Revision) {
         let note = move |journal: &Journal| journal.note_revision(revision);
         if let Err(error) = self.env.journal("record the revision", note).await {
@@ -277,8 +281,8 @@ impl NodeSide {
         }
     }
 
-    /// Begins no call any more, waits for those at work, at most `grace`, and stops the actors of
-    /// this node. Guests go on running. A call that is not over by then is an open intent.
+    /// Stops accepting calls, waits at most `grace` for the running ones, and stops the node's
+    /// actors. Guests keep running. A call that has not finished by then remains an open intent.
     pub async fn shutdown(self, grace: Duration) {
         self.env.close();
         self.system.set_activator("instance", |_, path| {
@@ -289,7 +293,7 @@ impl NodeSide {
                 "some calls are still running; their outcome will be checked at the next start"
             );
         }
-        // Its children end with it.
+        // This also stops the node actor's children.
         self.system.stop_and_wait(node_path(self.env.node), grace).await;
     }
 }
@@ -308,15 +312,15 @@ async fn until_ready(mut ready: watch::Receiver<Readiness>) -> Result<(), StartE
     })
 }
 
-/// Blocking work of hypervisors and storages on the pools of the platform: threads on a real node,
-/// inline in a simulation.
+/// Runs the blocking work of hypervisors and storage backends on the platform's pools: in threads
+/// on a real node, inline in a simulation.
 #[derive(Clone, Debug)]
 pub struct PlatformBlocking {
     platform: Platform,
 }
 
 impl PlatformBlocking {
-    /// On the pools of this platform.
+    /// Uses the pools of `platform`.
     #[must_use]
     pub fn new(platform: Platform) -> Self {
         Self { platform }

@@ -9,7 +9,8 @@ use gantry_runtime::BulkKind;
 /// Opens a stream to a node whose daemon listens at `address`, which is `host:port`.
 ///
 /// # Errors
-/// [`BulkError::Unreachable`] also if this node has no link or the address cannot be resolved.
+/// The errors of opening a bulk stream. [`BulkError::Unreachable`] also covers a missing link and
+/// an address that cannot be resolved.
 pub(crate) async fn connect<Kind: BulkKind>(
     link: Option<&Weak<dyn Link>>,
     node: NodeUuid,
@@ -19,7 +20,7 @@ pub(crate) async fn connect<Kind: BulkKind>(
     let unreachable = |reason: String| BulkError::Unreachable { node: node.to_string(), reason };
     let link = link.and_then(Weak::upgrade);
     let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
-    // A node that does not hold the log knows only the master.
+    // A node that is not a Raft member knows only the master's address.
     let found = tokio::net::lookup_host(address).await;
     let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
     link.know(node.into(), addrs.collect());

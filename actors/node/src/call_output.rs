@@ -1,6 +1,6 @@
-//! What long calls say while they run. The master fetches it for the job's log.
+//! Buffers the output of long-running calls until the master fetches it for the job's log.
 //!
-//! The lines are only for people, so they are not journaled, and those of a lost answer are gone.
+//! The lines are only informational. They are not journaled, and are gone if a reply is lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,11 +10,11 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::rpc::progress::Progress;
 use tokio::time::Instant;
 
-/// Most lines between two questions. The cluster keeps a job's log for weeks.
+/// Maximum number of lines between two fetches. The cluster keeps a job's log for weeks.
 const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 200;
 
-/// The shortest pause between two reports of progress.
+/// The minimum interval between two progress reports.
 const REPORT_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct Unheard {
     progress: Option<Progress>,
 }
 
-/// By instance: its lock lets only one job work on it.
+/// The pending output per instance. The instance's lock ensures that only one job produces it.
 #[derive(Default)]
 pub(crate) struct Remarks(Mutex<BTreeMap<InstanceUuid, Unheard>>);
 
@@ -33,7 +33,7 @@ impl Remarks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drops the oldest line if there are too many.
+    /// Appends a line, and drops the oldest one if there are too many.
     pub(crate) fn say(&self, instance: InstanceUuid, line: &str) {
         let mut all = self.all();
         let own = all.entry(instance).or_default();

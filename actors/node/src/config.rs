@@ -1,5 +1,4 @@
-//! What the node side is given: everything that differs between a real, a simulated and a tested
-//! node.
+//! The node agent's configuration: everything that differs between real, simulated and test nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,35 +21,34 @@ use crate::scripts::{ScriptDirectories, Scripts};
 /// Name of the journal in the state directory.
 pub const JOURNAL_FILE: &str = "agent.redb";
 
-/// What the node side works with.
+/// The settings and backends of a node agent.
 #[derive(Clone)]
 pub struct NodeConfig {
-    /// The node's name, for people.
+    /// The node's name, for messages.
     pub name: NodeName,
-    /// Where the intent journal is.
+    /// Where the intent journal is stored.
     pub journal: Medium,
-    /// The hypervisors that are set up here.
+    /// The hypervisors that are enabled on this node.
     pub hypervisors: HypervisorRegistry,
-    /// The storages that are set up here.
+    /// The storage backends that are enabled on this node.
     pub storage: StorageRegistry,
     pub machine: Arc<dyn Machine>,
-    /// The node's membership in the cluster.
     pub membership: Arc<dyn Membership>,
-    /// What runs programs of the site.
+    /// Runs external programs.
     pub programs: Arc<dyn CommandRunner>,
-    /// The address of the master on this machine.
+    /// Adds and removes the master IP on this machine.
     pub master_address: Arc<dyn MasterAddress>,
-    /// The scripts that operators have put there.
+    /// The scripts that operators have installed.
     pub scripts: Arc<dyn Scripts>,
-    /// The directory that scripts are told of.
+    /// The node's state directory. Hook scripts get it as `GANETI_DATA_DIR`.
     pub state_dir: PathBuf,
     pub content: Content,
-    /// Where to die, for tests.
+    /// Where the agent crashes on purpose, for tests.
     pub crash_points: CrashPoints,
 }
 
 impl NodeConfig {
-    /// A node on this machine, with its journal in `state_dir`.
+    /// Configures a real node on this machine, with its journal in `state_dir`.
     #[must_use]
     pub fn new(
         name: NodeName,
@@ -89,47 +87,46 @@ impl std::fmt::Debug for NodeConfig {
 /// The node's membership in the cluster: its keys and certificates, and its daemon. Implemented by
 /// the daemon.
 pub trait Membership: Send + Sync + 'static {
-    /// Forgets the node's identity, durably. Done again, it changes nothing.
+    /// Durably deletes the node's identity. Idempotent.
     fn forget(&self) -> BoxFuture<'_, Result<(), Fault>>;
 
-    /// Whether the identity is forgotten, asked of the disk.
+    /// Checks on disk whether the identity has been deleted.
     fn is_forgotten(&self) -> BoxFuture<'_, Result<bool, Fault>>;
 
-    /// Believes exactly these authorities (PEM) from now on, durably. Done again, it changes
-    /// nothing.
+    /// Durably replaces the trusted certificate authorities with `bundle` (PEM). Idempotent.
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// Has new keys certified by the cluster, stores them and uses them from now on: the node's
-    /// own, and those of operator and reader where they are kept here.
+    /// Creates new keys, has the cluster certify them, stores them and starts using them. This
+    /// covers the node's own key, and the operator and reader keys if this node has them.
     fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>>;
 
-    /// Whether the stored certificates were signed by that authority, not before that time; asked
-    /// of the disk.
+    /// Checks on disk whether the CA `authority` signed the stored certificates, no earlier than
+    /// `issued_from`.
     fn is_renewed<'a>(
         &'a self,
         authority: &'a str,
         issued_from: Timestamp,
     ) -> BoxFuture<'a, Result<bool, Fault>>;
 
-    /// When the first of the stored certificates expires, asked of the disk; nothing without any.
+    /// Reads the earliest expiry of the stored certificates from disk; `None` if there are none.
     fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Knows this master and whom not to obey from now on, durably, and holds the log or does not:
-    /// with the certificate that goes with it, and by restarting the daemon's actors. Done again,
-    /// it changes nothing, and says how far it has come.
+    /// Durably records the master and the nodes that must no longer be obeyed, and makes this node
+    /// a Raft member or not, as ordered. That takes a matching certificate and a restart of the
+    /// daemon's actors. Idempotent; returns how far the change has come.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>>;
 
-    /// Stops the node in a moment, joins the cluster of this token, and starts it again.
+    /// Shortly stops the node, joins the cluster that issued the token, and starts the node again.
     ///
     /// # Errors
-    /// When it is no token, or nothing can restart this node.
+    /// Fails if the token is not valid, and with `WrongState` if no daemon can restart this node.
     fn move_to(&self, _token: &str) -> Result<(), Fault> {
         let code = gantry_model::errors::FaultCode::WrongState;
         Err(Fault::new(code, "this node has no daemon that could join another cluster"))
     }
 
-    /// The node has left, and whoever asked for it has been answered: the daemon is to stop.
+    /// Tells the daemon to stop, once the node has left the cluster and the caller has its answer.
     fn left(&self);
 }

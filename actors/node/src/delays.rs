@@ -1,10 +1,9 @@
-//! Sockets at which test delays wait (C33): whoever connects and sends a byte, or closes the
-//! connection, ends the wait.
+//! Sockets that interrupt test delays, as in `gnt-debug delay`. A client ends the delay by
+//! connecting and then sending a byte or closing the connection.
 //!
-//! A listener is made when the delay is decided, so that it is there before the log of the job
-//! names it; the delay takes it. One that is gone meanwhile, with the daemon that had it, is made
-//! again at the same place. Deliberately absent: who wants the delay, and what follows from its
-//! end.
+//! The listener is created when the delay is planned, so that it exists before the job log names
+//! it. The delay then takes it over. If the daemon has restarted in between, the listener is
+//! created again at the same path.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,12 +19,12 @@ use tokio::net::UnixListener;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-/// How long a listener waits for its delay. The delay comes when its job is in the log, within
-/// milliseconds. Lower makes a slow leader's delay bind its socket a second time; higher only keeps
-/// what was asked for in vain, such as by `--plan`, for longer.
+/// How long a listener waits for its delay, which starts within milliseconds once its job is in the
+/// Raft log. Lower makes a slow master's delay bind its socket again; higher only keeps unused
+/// sockets, such as those from `--plan`, for longer.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
-/// Only its owner comes into the directory of a socket.
+/// Only the owner may enter a socket's directory.
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// The listeners that no delay has taken yet, by path.
@@ -38,7 +37,7 @@ struct Waiting {
 }
 
 impl DelaySockets {
-    /// Makes a socket; `id` makes its path its own.
+    /// Creates a socket whose path `id` makes unique, and returns the path.
     pub(crate) fn open(&self, id: Uuid) -> Result<String, Fault> {
         // Short, because the path of a socket has at most 108 bytes.
         let directory = std::env::temp_dir().join(format!("gantry-delay-{}", id.simple()));
@@ -49,7 +48,7 @@ impl DelaySockets {
         Ok(path)
     }
 
-    /// Waits for so long, or until somebody cuts it short.
+    /// Waits for `duration`, or until a client interrupts the delay.
     pub(crate) async fn wait(
         &self,
         socket: &DelaySocket,
@@ -72,7 +71,7 @@ impl DelaySockets {
         let (mut connection, _) = accepted.map_err(|error| fault(&attempted, &error))?;
         let left = end.saturating_duration_since(Instant::now()).as_secs();
         let mut notes = vec![format!("Received connection, time to go is {left}")];
-        // Data or the end of the connection, which is what programs that crash leave.
+        // Either data or EOF interrupts the delay. A client that crashes causes EOF.
         let interrupted = timeout_at(end, connection.read(&mut [0])).await.is_ok();
         if interrupted {
             let waited = begun.elapsed().as_secs();
@@ -105,7 +104,7 @@ impl DelaySockets {
     }
 }
 
-/// With the daemon its listeners go.
+/// Removes the sockets when the daemon stops.
 impl Drop for DelaySockets {
     fn drop(&mut self) {
         self.lock().keys().for_each(|path| unbind(path));
@@ -118,7 +117,7 @@ fn fault(attempted: &str, error: &io::Error) -> Fault {
 
 fn bind(path: &str) -> Result<UnixListener, Fault> {
     let attempted = format!("make the socket {path}");
-    // What a daemon left that has died.
+    // A daemon that crashed may have left the socket behind.
     unbind(path);
     let made = match Path::new(path).parent() {
         Some(directory) => std::fs::DirBuilder::new().mode(DIRECTORY_MODE).create(directory),
@@ -152,7 +151,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
-    /// Another one each time, also in tests that run beside each other.
+    /// Returns a unique ID, even across tests that run in parallel.
     fn id() -> Uuid {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What the actors of one node share. No decisions; the actors own all state but what is here.
+//! The state that the actors of one node share. The actors own all other state and all decisions.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,16 +39,17 @@ use crate::tables::replicas::ReplicaReports;
 use crate::tables::stops::Stops;
 use crate::tasks::TaskSpawner;
 
-/// How long a node call waits for a place on the disk pool. A flush takes milliseconds and several
-/// share one, so this is passed only by a disk that hangs. Lower fails jobs when a disk hiccups;
-/// higher makes them wait longer for one that is broken.
+/// How long a node call waits for a slot in the disk pool. A flush takes milliseconds and is shared
+/// by several calls, so only a hung disk exceeds this. Lower fails jobs on a brief disk stall;
+/// higher makes them wait longer for a broken disk.
 const JOURNAL_WAIT: Duration = Duration::from_secs(30);
 
-/// How long a look at the machine waits for a place on its pool. Such looks take microseconds;
-/// lower would lose measurements on a busy node, higher only delays what is stale anyway.
+/// How long a quick check waits for a slot in its pool. Such checks take microseconds. Lower would
+/// lose measurements on a busy node; higher only delays results that are stale anyway.
 const QUICK_WAIT: Duration = Duration::from_secs(10);
 
-/// Shared by the actors of one node. Holds no `System`: that holds the activator, which holds this.
+/// Shared by the actors of one node. It must not hold the `System`, which owns it through the
+/// activator.
 pub(crate) struct NodeEnv {
     pub(crate) node: NodeUuid,
     pub(crate) name: NodeName,
@@ -62,47 +63,47 @@ pub(crate) struct NodeEnv {
     pub(crate) state_dir: PathBuf,
     pub(crate) content: Content,
     pub(crate) crash_points: CrashPoints,
-    /// Number of the next event of the feed; outlives the actor that owns the feed.
+    /// The number of the feed's next event. It is here to outlive the actor that owns the feed.
     pub(crate) feed_next: AtomicU64,
-    /// Whether the leader has taken a report of this run.
+    /// Whether the master has accepted a report from this run of the daemon.
     pub(crate) reported: watch::Sender<bool>,
-    /// Told when an effect has changed what the node has left.
+    /// Notified when a call has changed the node's free resources.
     pub(crate) resources_changed: Notify,
-    /// Sockets at which delays wait.
+    /// The sockets that interrupt test delays.
     pub(crate) delays: DelaySockets,
     pub(crate) remarks: crate::call_output::Remarks,
     pub(crate) replicas: ReplicaReports,
-    /// Held while a checkup looks at the storage.
+    /// Held while a health check inspects the storage.
     pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a `RunOnce` is looked at or started.
+    /// Held while a `RunOnce` is checked or started.
     pub(crate) run_turn: tokio::sync::Mutex<()>,
-    /// Held while an offline node stops what it runs.
+    /// Held while an offline node self-fences.
     pub(crate) stand_down_turn: tokio::sync::Mutex<()>,
     /// Guests that are being stopped.
     pub(crate) stops: Stops,
-    /// Guests that other nodes send here.
+    /// Guests that are migrating to this node.
     pub(crate) arrivals: Arrivals,
-    /// Guests that are sent to other nodes.
+    /// Guests that are migrating to other nodes.
     pub(crate) departures: Departures,
     /// Disks that other nodes may read.
     pub(crate) offers: Offers,
     /// Exports whose dumps other nodes may read or write.
     pub(crate) grants: Grants,
-    /// Work on repositories between two of its calls.
+    /// Operations on backup repositories that continue between two calls.
     pub(crate) backups: BackupWorks,
     /// Instances that other clusters may read.
     pub(crate) abroad: OffersAbroad,
-    /// The backups from which guests run.
+    /// NBD exports of the backups that guests run from.
     pub(crate) loans: Loans,
     /// Guests that have the metadata service.
     pub(crate) metadata: Services,
     /// Images that are being downloaded.
     pub(crate) downloads: Downloads,
-    /// For what goes to other nodes beside the messages. Weak, because it holds this.
+    /// The link for bulk streams to other nodes. Weak, because the link holds this struct.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
     platform: Platform,
-    /// Runs tasks beside the node's actor, once that is started.
+    /// Spawns tasks that belong to the node's actor. Set when that actor starts.
     pub(crate) tasks: OnceLock<TaskSpawner>,
     calls: watch::Sender<usize>,
     closing: AtomicBool,
@@ -154,7 +155,7 @@ impl NodeEnv {
         })
     }
 
-    /// Uses the journal on the disk pool.
+    /// Runs `work` with the journal, in the disk pool.
     pub(crate) async fn journal<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -168,7 +169,7 @@ impl NodeEnv {
         }
     }
 
-    /// What the clock of the machine says.
+    /// The machine's wall-clock time.
     pub(crate) fn now(&self) -> Timestamp {
         Timestamp(u64::try_from(self.platform.clock().wall_us()).unwrap_or_default())
     }
@@ -177,12 +178,12 @@ impl NodeEnv {
         self.platform.random_uuid()
     }
 
-    /// The journal, for what it knows from memory.
+    /// The journal, only for queries that it answers from memory.
     pub(crate) fn journal_memory(&self) -> &Journal {
         &self.journal
     }
 
-    /// A short look at the machine or a file.
+    /// Runs a short blocking check of the machine or of a file.
     pub(crate) async fn quick<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -191,7 +192,7 @@ impl NodeEnv {
         self.blocking(BlockingClass::Quick, name, QUICK_WAIT, work).await
     }
 
-    /// Work that writes and flushes a file.
+    /// Runs blocking work that writes and flushes a file.
     pub(crate) async fn on_disk<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -200,7 +201,7 @@ impl NodeEnv {
         self.blocking(BlockingClass::Disk, name, JOURNAL_WAIT, work).await
     }
 
-    /// The same for work on one path, whose failure is a fault of the machine.
+    /// Like [`Self::on_disk`], for work on one path. An I/O error becomes an `EnvironmentError`.
     pub(crate) async fn on_path<T: Send + 'static>(
         &self,
         attempted: &'static str,
@@ -213,7 +214,7 @@ impl NodeEnv {
         done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }
 
-    /// What the kernel calls the present boot.
+    /// The kernel's ID of the current boot.
     pub(crate) async fn boot_id(&self) -> Result<uuid::Uuid, Fault> {
         let machine = Arc::clone(&self.machine);
         let attempted = "read the id of the boot";
@@ -223,7 +224,7 @@ impl NodeEnv {
         Ok(uuid::Uuid::from_u128(measured.map_err(failed)?.boot_id))
     }
 
-    /// The guest, under whichever hypervisor it runs.
+    /// Looks for the instance's guest under all hypervisors.
     pub(crate) async fn find_guest(
         &self,
         instance: InstanceUuid,
@@ -250,13 +251,13 @@ impl NodeEnv {
         self.platform.blocking(class, name, who.as_str(), until, work).await
     }
 
-    /// Counts one call as long as the guard lives.
+    /// Counts a call as running until the guard is dropped.
     pub(crate) fn call_at_work(self: &Arc<Self>) -> AtWork {
         self.calls.send_modify(|n_calls| *n_calls += 1);
         AtWork(Arc::clone(self))
     }
 
-    /// No call is begun from now on.
+    /// Prevents new calls from starting.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Release);
     }
@@ -265,15 +266,15 @@ impl NodeEnv {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Waits until no call is at work.
+    /// Waits until no call is running.
     pub(crate) async fn calls_over(&self) {
         let mut calls = self.calls.subscribe();
-        // Fails only when the sender is gone, which is ours.
+        // This fails only if the sender is gone, and `self` owns the sender.
         let _over = calls.wait_for(|n_calls| *n_calls == 0).await;
     }
 }
 
-/// One call at work.
+/// Counts one running call.
 pub(crate) struct AtWork(Arc<NodeEnv>);
 
 impl Drop for AtWork {
@@ -298,7 +299,7 @@ impl JournalUse {
     }
 }
 
-/// The fault of blocking work that was not done.
+/// Converts an error of a blocking pool to a fault.
 pub(crate) fn pool_fault(error: &BlockingError, attempted: &str) -> Fault {
     let code = match error {
         BlockingError::Busy { .. } => FaultCode::TempInsufficientResources,

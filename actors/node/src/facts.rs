@@ -1,5 +1,6 @@
-//! Answers to the questions that logical units ask before they decide. Looks only, changes nothing,
-//! but for the socket of a delay, which goes by itself when no delay comes.
+//! Answers the fact queries that logical units send before they decide.
+//!
+//! Queries change nothing, except that one creates a delay's socket, which expires if it is unused.
 
 mod allocator;
 
@@ -26,16 +27,16 @@ use crate::calls::{disk_room, look_at_repository, mirror_state, storage_units, v
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{cannot_move, disk_fault, guest_fault};
 
-/// The guests of the node at one moment. Every job asks for them, so their reports are shared.
+/// A snapshot of the node's guests. Every job asks for them, so the reports are shared.
 pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
 
 /// A fact that takes longer is logged. Most take milliseconds; lower logs every slow run of LVM.
 const SLOW: Duration = Duration::from_secs(5);
 
-/// The node gives up this long before the asker, so that the asker learns what was too slow.
+/// The node times out this long before the caller, so that the caller learns what was too slow.
 const WAY_BACK: Duration = Duration::from_millis(500);
 
-/// Answers all questions, in their order, or says which one was not answered before `deadline`.
+/// Answers all queries in order, or fails with the one that was not answered before `deadline`.
 pub(crate) async fn gather(
     env: Arc<NodeEnv>,
     queries: Vec<FactQuery>,
@@ -63,8 +64,8 @@ pub(crate) async fn gather(
     futures_util::future::join_all(queries.into_iter().map(answer)).await.into_iter().collect()
 }
 
-/// Answers one question. What cannot be found out is answered as *no*, with the reason: a unit must
-/// not decide on a guess. `here` are the guests as last seen.
+/// Answers one query. If the answer cannot be determined, it is *no* with a reason, because a
+/// logical unit must not decide on a guess.
 async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
     let answer = match &query {
         FactQuery::Node => node_info(&env, here, WHOLE_ANSWER).await.map(Fact::Node),
@@ -86,7 +87,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
             storage_room(&env, *template, pool, *enough).await
         }
         FactQuery::Checkup(checkup) => {
-            // In a box, because every question would otherwise be as large as this rare one.
+            // Boxed, because every query's future would otherwise be as large as this rare one.
             let found = Box::pin(crate::health_check::examine(&env, checkup)).await;
             Ok(Fact::Examination(Box::new(found)))
         }
@@ -141,7 +142,7 @@ fn no(reason: impl Into<String>) -> Fact {
     Fact::No { reason: reason.into() }
 }
 
-/// The port at which Ganeti probes an address, and how long it waits. Lower misses slow machines.
+/// The port at which Ganeti probes an address, and the timeout. Lower misses slow machines.
 const PROBED_PORT: u16 = 1811;
 const PROBE_TIME: Duration = Duration::from_secs(2);
 
@@ -153,7 +154,7 @@ async fn host(name: &str, must_be_free: bool) -> Fact {
     let answers = || async {
         match tokio::time::timeout(PROBE_TIME, tokio::net::TcpStream::connect(address)).await {
             Ok(Ok(_)) => true,
-            // Only a machine can refuse.
+            // A refused connection proves that a host has this address.
             Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
             Err(_) => false,
         }
@@ -175,7 +176,7 @@ async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     Ok(Fact::Movable(found.map(Box::new)))
 }
 
-/// All guests. One that cannot be read is no answer: it may be the one that matters.
+/// Lists all guests. Fails if any guest is unreadable, because it may be the one that matters.
 async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
     let mut all = Vec::new();
     for hypervisor in env.hypervisors.iter() {
@@ -197,7 +198,7 @@ async fn can_run(
     let is_namesake = |guest: &GuestReport| {
         guest.name == spec.name && guest.instance != spec.instance && !guest.state.is_over()
     };
-    // The list may be a moment old, and the guest gone with the instance that was just removed.
+    // The list may be slightly stale, and contain the guest of an instance that was just removed.
     for guest in here.iter().filter(|guest| is_namesake(guest)) {
         let Ok(hypervisor) = env.hypervisors.get(guest.hypervisor) else { continue };
         if hypervisor.query(guest.instance).await.is_ok_and(|found| found.is_some()) {
@@ -222,7 +223,7 @@ async fn can_run(
         let storage = env.storage.get(disk.template()).map_err(refused)?;
         match storage.find(disk).await.map_err(refused)? {
             None => return Ok(no(missing(disk))),
-            // It may be larger: a storage may round up.
+            // A larger disk is fine, because the storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
                 let found = found.size_bytes;
                 let expected = disk.size.bytes();
@@ -262,7 +263,7 @@ async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
     env.quick("inspect an image", look).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
-/// What is free in a pool that may have disks.
+/// Returns the free space of a storage pool.
 async fn storage_room(
     env: &NodeEnv,
     template: DiskTemplate,
@@ -282,7 +283,7 @@ async fn storage_room(
     Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(refused)?.free })
 }
 
-/// All pools of all storages. One that cannot be measured is left out: the node has more to report.
+/// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
 async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
     let mut all = Vec::new();
     for storage in env.storage.iter() {
@@ -307,7 +308,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
     all
 }
 
-/// The disks of all storages that are not healthy.
+/// Returns the unhealthy disks of all storage backends.
 async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
     let mut all = BTreeMap::new();
     for storage in env.storage.iter() {
@@ -330,16 +331,16 @@ async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
     all
 }
 
-/// How long a hypervisor may take to say what it is while a node starts. It has to run a program
-/// for that, once per daemon; guests are adopted and calls are taken meanwhile.
-/// Who asks for facts waits for as long as that takes.
+/// How long a hypervisor may take to report its version while the node starts. It has to run a
+/// program for that, once per daemon, and the node adopts guests and accepts calls meanwhile. Fact
+/// queries wait longer.
 pub(crate) const START_PATIENCE: Duration = Duration::from_millis(50);
 
-/// Patience of those who need the whole answer and have a deadline of their own.
+/// The version timeout for callers that need the complete answer and have their own deadline.
 pub(crate) const WHOLE_ANSWER: Duration = Duration::from_secs(60);
 
-/// The node's resources, measured now, with these guests. A hypervisor that does not say what it is
-/// within `patience` is left out.
+/// Measures the node's resources with these guests. A hypervisor that does not report its version
+/// within `version_timeout` is left out.
 pub(crate) async fn node_info(
     env: &NodeEnv,
     guests: Guests,
@@ -353,7 +354,7 @@ pub(crate) async fn node_info(
             Some(pid) => machine.occupied_bytes(pid),
             None => Some(registry.get(guest.hypervisor).ok()?.occupied_bytes(guest.instance)),
         };
-        // One whose process has ended has nothing any more.
+        // A guest whose process has exited uses no memory.
         let memory = |guest: &GuestReport| {
             occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::whole(bytes)))
         };

@@ -1,8 +1,8 @@
-//! Places in a node call where the agent can be made to die.
+//! Failpoints at which the node agent can be made to crash during a node call.
 //!
-//! Part of the product: the demo and the tests of real daemons use it too. What dying means is the
-//! business of whoever sets it: a daemon kills its own process, a simulation cuts the power of a
-//! simulated node.
+//! They are part of release builds, because the demo and the tests of real daemons use them. The
+//! code that sets a failpoint defines the crash: a daemon kills its own process, and a simulation
+//! cuts the power of a simulated node.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use std::sync::Arc;
 use gantry_host::Verdict;
 use gantry_model::rpc::calls::NodeCall;
 
-/// A moment in the life of a node call.
+/// A phase boundary of a node call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CrashAt {
-    /// It has arrived; nothing is on disk.
+    /// The call has arrived, and nothing is on disk.
     BeforeIntent,
-    /// Its intent is on disk; nothing has happened.
+    /// The intent is on disk, and the call has had no effect yet.
     AfterIntent,
-    /// It has happened; its result is not on disk.
+    /// The call has taken effect, and its result is not on disk.
     AfterEffect,
-    /// Its result is on disk; nobody has been told.
+    /// The result is on disk, and the caller has not been answered.
     AfterRecord,
 }
 
 impl CrashAt {
-    /// All of them, in the order in which a call passes them.
+    /// All crash points, in the order in which a call passes them.
     pub const ALL: [Self; 4] =
         [Self::BeforeIntent, Self::AfterIntent, Self::AfterEffect, Self::AfterRecord];
 
-    /// The word for it.
+    /// The name that is used in a [`CrashSpec`].
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl CrashAt {
     }
 }
 
-/// A text that names no crash point.
+/// The text is not a valid [`CrashSpec`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a crash point; give <node call>:<{points}>", points = points())]
 pub struct CrashSpecError {
@@ -51,7 +51,7 @@ fn points() -> String {
     CrashAt::ALL.map(CrashAt::as_str).join("|")
 }
 
-/// A crash point as it is typed: `instance.start:after-effect`.
+/// A crash point of one call, written like `instance.start:after-effect`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashSpec {
     /// Wire name of the call.
@@ -75,7 +75,7 @@ impl FromStr for CrashSpec {
 
 type Hook = Arc<dyn Fn(CrashAt, &'static str) -> Verdict + Send + Sync>;
 
-/// What is asked at every crash point. Says nothing by default.
+/// The hook that is consulted at every crash point. There is none by default.
 #[derive(Clone, Default)]
 pub struct CrashPoints {
     hook: Option<Hook>,
@@ -88,14 +88,14 @@ impl std::fmt::Debug for CrashPoints {
 }
 
 impl CrashPoints {
-    /// Nothing ever crashes.
+    /// Never crashes.
     #[must_use]
     pub fn none() -> Self {
         Self::default()
     }
 
-    /// Asks `hook` with the wire name of each call. It may end the process and not return; if it
-    /// answers [`Verdict::Hang`], the call goes no further, until its tasks are dropped.
+    /// Calls `hook` at each crash point, with the call's wire name. The hook may end the process.
+    /// If it returns [`Verdict::Hang`], the call hangs until its task is dropped.
     #[must_use]
     pub fn new(hook: impl Fn(CrashAt, &'static str) -> Verdict + Send + Sync + 'static) -> Self {
         Self { hook: Some(Arc::new(hook)) }

@@ -5,17 +5,17 @@ use gantry_model::errors::Fault;
 use gantry_model::params::HypervisorKind;
 use gantry_storage::StorageError;
 
-/// The fault of a storage error.
+/// Converts a storage error to a fault.
 pub(crate) fn disk_fault(error: &StorageError, attempted: &str) -> Fault {
     Fault::from_error(error.code(), attempted, error)
 }
 
-/// The fault of a hypervisor error.
+/// Converts a hypervisor error to a fault.
 pub(crate) fn guest_fault(error: &HvError, attempted: &str) -> Fault {
     Fault::from_error(error.code(), attempted, error)
 }
 
-/// The fault of a hypervisor whose guests stay where they are.
+/// The fault for a hypervisor that does not support live migration.
 pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
     guest_fault(&HvError::Unsupported { kind, what: "move running guests" }, attempted)
 }

@@ -1,12 +1,12 @@
-//! The node side: what a node does for the cluster.
+//! The node agent, which carries out the cluster's work on one node.
 //!
 //! It owns the actors `/node/<uuid>`, `/instance/<uuid>` and `/instance/<uuid>/disk/<n>`, the
 //! [intent journal](journal) that makes each effect happen once, the node calls with their
-//! recovery, consoles, and the [`feed`] of events to the leader. The daemon starts it with
-//! [`NodeSide::start`]; jobs reach it by message only.
+//! recovery, consoles, and the [`feed`] of events to the master. The daemon starts it with
+//! [`NodeSide::start`]; jobs reach it only through messages.
 //!
-//! Deliberately absent: configuration (a call is complete), decisions (the leader's), the
-//! hypervisors and storages themselves, sockets, and the leader's side of anything.
+//! The agent does not read the cluster configuration, because each call carries everything that it
+//! needs. The master makes all decisions. Hypervisors and storage backends live in other crates.
 
 mod actors;
 mod agent;

@@ -9,16 +9,16 @@ use gantry_model::verify::{Checkup, Problem};
 
 /// Measures a machine. Called on a blocking thread.
 pub trait Machine: Send + Sync + 'static {
-    /// Its resources now.
+    /// Measures the machine's current resources.
     ///
     /// # Errors
-    /// When the machine does not say.
+    /// A [`ResourceError`] if the kernel's figures cannot be read.
     fn measure(&self) -> Result<NodeResources, ResourceError>;
 
-    /// Memory that a process occupies; none if it has ended.
+    /// The memory that a process uses, or `None` if it has exited.
     fn occupied_bytes(&self, pid: u32) -> Option<u64>;
 
-    /// Whether a kernel counts what it uses; false if it is not a real one.
+    /// Whether a kernel provides usage counters. False for a simulated machine.
     fn has_meters(&self) -> bool {
         false
     }
@@ -26,19 +26,19 @@ pub trait Machine: Send + Sync + 'static {
     /// The file that resets the machine at once when `b` is written to it.
     ///
     /// # Errors
-    /// When it cannot be opened, or the machine is not a real one.
+    /// The error of opening the file, or `Unsupported` for a simulated machine.
     fn reset_switch(&self) -> std::io::Result<std::fs::File> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 
-    /// What it lacks of the bridges, addresses and programs in a checkup, or for the daemon itself.
-    /// A machine that is not a real one lacks nothing.
+    /// Checks for the bridges, addresses and programs that a health check names, and for what the
+    /// daemon itself needs. A simulated machine has no problems.
     fn problems(&self, _checkup: &Checkup, _state_dir: &Path) -> Vec<Problem> {
         Vec::new()
     }
 }
 
-/// The machine that this runs on.
+/// The real machine that this process runs on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ThisMachine;
 
@@ -73,7 +73,7 @@ impl Machine for FixedMachine {
         Ok(self.0)
     }
 
-    /// Its guests are records.
+    /// Simulated guests have no processes.
     fn occupied_bytes(&self, _: u32) -> Option<u64> {
         None
     }

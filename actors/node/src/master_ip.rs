@@ -1,5 +1,5 @@
-//! The address of the master on the machine that this runs on (rows C265, P63): by `ip`, or
-//! by the script of the operator, which has Ganeti's interface.
+//! Adds and removes the master IP on this machine, either with `ip` or with the operator's script,
+//! which has the same interface as in Ganeti.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 
-/// How long the script may take. It talks to the kernel, perhaps to a switch or a cloud; Ganeti's
-/// own pings for two seconds. Lower fails a slow one; higher leaves people longer in the dark about
-/// one that hangs.
+/// How long the script may take. It talks to the kernel, and perhaps to a switch or a cloud API;
+/// Ganeti's own script pings for two seconds. Lower fails a slow script; higher reports a hung one
+/// later.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Puts the address of the master on this machine, and takes it off. One thing at a time, each of
-/// which may be done again.
+/// Adds the master IP to this machine, and removes it. Call one method at a time; each is
+/// idempotent.
 pub trait MasterAddress: Send + Sync + 'static {
-    /// The machine gets it, and its neighbours are told. Where that is possible it goes by itself
-    /// after `term`: nobody may be left to take it off.
+    /// Adds the address and announces it to the neighbors. Where possible, the address expires
+    /// after `lifetime`, because the daemon may no longer be there to remove it.
     fn take<'a>(
         &'a self,
         address: &'a MasterIp,
         term: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// The machine has it for `term` from now on. `announce` tells the neighbours again.
+    /// Extends the address to `lifetime` from now. `announce` announces it to the neighbors again.
     fn keep<'a>(
         &'a self,
         address: &'a MasterIp,
@@ -36,7 +36,7 @@ pub trait MasterAddress: Send + Sync + 'static {
         announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// The machine does not have it.
+    /// Removes the address.
     fn release<'a>(&'a self, address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>>;
 }
 
@@ -74,13 +74,13 @@ impl MachineAddress {
         let interface =
             put.map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
         if announce && let Err(error) = moving.announce(&interface) {
-            // Those who ask from now on find it; others when their tables expire.
+            // New lookups find the address; other hosts do once their neighbor entries expire.
             tracing::warn!(%error, interface, ip = %address.ip, "could not announce the master IP");
         }
         Ok(())
     }
 
-    /// Runs the script of the operator with `start` or `stop`.
+    /// Runs the operator's script with `start` or `stop`.
     async fn run_script(&self, action: &str, address: &MasterIp) -> Result<(), Fault> {
         let attempted = || format!("{action} the master IP {} with your script", address.ip);
         let Some(script) = self.scripts.iter().find(|path| may_execute(path)) else {
@@ -123,7 +123,7 @@ impl MasterAddress for MachineAddress {
         announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>> {
         if address.use_external_script {
-            // It has no word for this.
+            // The script's interface has no action for renewal.
             std::future::ready(Ok(())).boxed()
         } else {
             self.put_up(address, term, announce).boxed()

@@ -1,7 +1,7 @@
-//! Programs that operators have put on the machine: scripts in directories of which all are run
-//! (X95), and those that choose nodes, each called by its name (X150).
+//! Finds and runs the programs that operators have installed on the machine: hook scripts,
+//! iallocators, restricted commands and OS definitions.
 //!
-//! Deliberately absent: what they are told, what their failure means, and when they run.
+//! The callers decide when they run, what input they get and what their failure means.
 
 pub(crate) mod os_definitions;
 
@@ -23,20 +23,20 @@ use gantry_model::search_paths::{
     RESTRICTED_SEARCH_PATH, is_program_name,
 };
 
-/// Below the state directory of a daemon that is not the machine's own.
+/// The hooks directory in the state directory, for a daemon with a non-default state directory.
 const OWN_DIRECTORY: &str = "hooks";
-/// The same for those that choose nodes.
+/// Likewise for iallocators.
 const OWN_ALLOCATORS: &str = "iallocators";
-/// The same for restricted commands.
+/// Likewise for restricted commands.
 const OWN_RESTRICTED: &str = "restricted-commands";
-/// The same for OS definitions.
+/// Likewise for OS definitions.
 const OWN_SYSTEMS: &str = "os";
 
-/// A script.
+/// An executable script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     pub name: String,
-    /// Where it is, absolute.
+    /// The absolute path.
     pub path: PathBuf,
 }
 
@@ -46,7 +46,7 @@ pub enum RestrictedCommandError {
     /// The machine has no restricted commands.
     #[error("there is no restricted command {name}")]
     Unknown { name: String },
-    /// No directory of the search path has it; `directory` is the first one.
+    /// The command is in no directory of the search path. `directory` is the first directory.
     #[error("there is no executable {name} in {}", directory.display())]
     NoExecutable { name: String, directory: PathBuf },
     /// The command or its directory is not protected.
@@ -56,17 +56,18 @@ pub enum RestrictedCommandError {
 
 /// The scripts of a machine.
 pub trait Scripts: Send + Sync + 'static {
-    /// Those in the directory of this name that can be run, in the order in which they are. Called
-    /// on a blocking thread.
+    /// Lists the executable scripts in a hook directory, in the order in which they must run.
+    /// Called on a blocking thread.
     fn find(&self, directory: &str) -> Vec<Script>;
 
-    /// Where the program of this name is that chooses nodes. Called on a blocking thread.
+    /// Finds an iallocator by name. Called on a blocking thread.
     fn allocator(&self, name: &str) -> Option<PathBuf>;
 
-    /// Where the restricted command of this name is (X202). Called on a blocking thread.
+    /// Finds a restricted command by name. Called on a blocking thread.
     ///
     /// # Errors
-    /// When there is none, or other users than root could have changed it.
+    /// `Unknown` or `NoExecutable` if it does not exist, or `WritableByOthers` if users other than
+    /// root could have changed it.
     fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
         Err(RestrictedCommandError::Unknown { name: name.to_owned() })
     }
@@ -76,11 +77,11 @@ pub trait Scripts: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Runs one to its end.
+    /// Runs a script and waits for it to exit.
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>>;
 }
 
-/// Scripts in files.
+/// The scripts in the file system's search paths.
 #[derive(Clone, Debug)]
 pub struct ScriptDirectories {
     places: Vec<PathBuf>,
@@ -90,7 +91,7 @@ pub struct ScriptDirectories {
 }
 
 impl ScriptDirectories {
-    /// Where those are for the daemon with this state directory.
+    /// The search paths for a daemon with this state directory.
     #[must_use]
     pub fn of(state_dir: &Path) -> Self {
         if state_dir != Path::new(DEFAULT_STATE_DIR) {
@@ -112,7 +113,7 @@ impl ScriptDirectories {
 }
 
 impl Scripts for ScriptDirectories {
-    /// By name; of those with the same name, as the places are.
+    /// Sorted by name, and scripts with the same name by search path.
     fn find(&self, directory: &str) -> Vec<Script> {
         let found = self.places.iter().flat_map(|place| scripts_in(&place.join(directory)));
         let mut found: Vec<Script> = found.collect();
@@ -152,29 +153,29 @@ impl Scripts for ScriptDirectories {
     }
 }
 
-/// Scripts of a simulated machine: there is nothing of them but what becomes of them. Clones are
-/// the same scripts, and remember who has run.
+/// The scripts of a simulated machine, which consist only of their results. Clones share the
+/// scripts and the record of runs.
 #[derive(Clone, Debug, Default)]
 pub struct FakeScripts(Arc<Mutex<FakeRecord>>);
 
 #[derive(Debug, Default)]
 struct FakeRecord {
-    /// By directory and name; those that fail with what they say.
+    /// Keyed by directory and name. The value is the output of a script that fails.
     scripts: BTreeMap<(String, String), Option<String>>,
     runs: Vec<Command>,
 }
 
-/// How long one of them runs.
+/// How long a fake script runs.
 const FAKE_TIME: Duration = Duration::from_millis(10);
 
 impl FakeScripts {
-    /// Puts a script there; one that `fails` says this.
+    /// Adds a script. If `failure` is set, the script fails with that output.
     pub fn put(&self, directory: &str, name: &str, fails: Option<&str>) {
         let place = (directory.to_owned(), name.to_owned());
         self.record().scripts.insert(place, fails.map(str::to_owned));
     }
 
-    /// Whatever was run, in order.
+    /// The commands that were run, in order.
     #[must_use]
     pub fn runs(&self) -> Vec<Command> {
         self.record().runs.clone()

@@ -1,4 +1,4 @@
-//! Runs commands of administrators in a shell on this node.
+//! Runs administrators' commands in a shell on this node.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use gantry_model::rpc::calls::Ran;
 
 use crate::env::NodeEnv;
 
-/// Most bytes of output in an answer. Lower cuts long listings, higher may not fit a message.
+/// The most output in an answer. Lower truncates long listings; higher may not fit in a message.
 const OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Runs its arguments with one stream for both outputs, and ends that with the exit status.
+/// Runs its arguments with stderr merged into stdout, and appends the exit status.
 const WRAPPER: &str = r#""$@" 2>&1; printf '\n%d' $?"#;
 
 /// `/bin/sh` with the variables that `docs/maintenance.md` promises.

@@ -1,4 +1,4 @@
-//! Runs background tasks that outlast the call that starts them.
+//! Runs background tasks that outlive the call that starts them.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use futures_util::future::LocalBoxFuture;
 use gantry_runtime::{Actor, LocalRef, System};
 use gantry_wire::NotDelivered;
 
-/// Makes a task on the thread that will run it.
+/// Creates a task on the thread that will run it.
 type MakeTask = Box<dyn FnOnce(&System) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Runs tasks beside an actor. They are dropped when it stops or fails.
+/// Spawns tasks that belong to an actor. They are dropped when the actor stops or fails.
 #[derive(Clone)]
 pub(crate) struct TaskSpawner(Arc<dyn Fn(MakeTask) -> Result<(), NotDelivered> + Send + Sync>);
 
@@ -27,7 +27,7 @@ impl TaskSpawner {
     /// Starts a task.
     ///
     /// # Errors
-    /// When the actor has stopped or its mailbox is full. The task is then dropped.
+    /// [`NotDelivered`] if the actor has stopped or its mailbox is full. The task is then dropped.
     pub(crate) fn spawn(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -35,7 +35,7 @@ impl TaskSpawner {
         self.spawn_with(move |_| task)
     }
 
-    /// Like [`Self::spawn`], but the task is made on the actor's thread and may use its system.
+    /// Like [`Self::spawn`], but the task is created on the actor's thread and may use its system.
     pub(crate) fn spawn_with<Task: Future<Output = ()> + 'static>(
         &self,
         make: impl FnOnce(&System) -> Task + Send + 'static,

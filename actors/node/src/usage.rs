@@ -1,4 +1,4 @@
-//! What the machine and its guests have used in the last day. Kept in memory only.
+//! The resource usage of the machine and its guests over the last day, kept only in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,18 +12,18 @@ const SECOND_US: u64 = 1_000_000;
 const HOUR_US: u64 = 3_600 * SECOND_US;
 const DAY_US: u64 = 24 * HOUR_US;
 
-/// The interval of a point of the day, and of the average load. Lower takes more memory: a guest
-/// has 8 KiB now.
+/// The interval between the day's points, and the window of the average load. Lower takes more
+/// memory than the current 8 KiB per guest.
 const COARSE_US: u64 = 600 * SECOND_US;
 
-/// Most guests that are remembered. Beyond that, those that have left are forgotten early.
+/// The most guests that are tracked. Beyond that, guests that have left are forgotten early.
 const GUESTS_MAX: usize = 2_000;
 
 /// The measurements of the machine or of one guest.
 #[derive(Debug, Default)]
 struct Series {
     last: Option<(Timestamp, Counters)>,
-    /// The measurement with which the day's next point begins.
+    /// The measurement at which the day's next point starts.
     coarse: Option<(Timestamp, Counters)>,
     hour: VecDeque<UsagePoint>,
     day: VecDeque<UsagePoint>,
@@ -35,7 +35,7 @@ fn between(
     (at, new): (Timestamp, Counters),
 ) -> Option<UsagePoint> {
     let micros = at.0.checked_sub(then.0).filter(|micros| *micros > 0)? as f64;
-    // A total also falls when a device is removed.
+    // A counter also decreases when a device is removed.
     let rates = |old: [u64; 2], new: [u64; 2]| {
         [0, 1].map(|it| (new[it].saturating_sub(old[it]) as f64 * 1e6 / micros) as f32)
     };
@@ -91,7 +91,7 @@ pub(crate) struct UsageBook {
 }
 
 impl UsageBook {
-    /// Takes one round of measurements. Guests that are not in it have ended.
+    /// Adds one round of measurements. Guests that are missing from it have stopped.
     pub(crate) fn add(
         &mut self,
         at: Timestamp,
@@ -131,7 +131,7 @@ mod tests {
 
     const WEB1: InstanceUuid = InstanceUuid(uuid::Uuid::from_u128(1));
 
-    /// A guest that has kept one processor busy for `age_s`.
+    /// Measures a guest that has kept one CPU busy for `age_s` seconds.
     fn measure(book: &mut UsageBook, now_s: u64, age_s: Option<u64>) {
         let counters = |age_s| Counters { cpu_us: age_s * SECOND_US, ..Counters::default() };
         let guest = age_s.map(|age_s| (WEB1, ("web1".parse().expect("valid"), counters(age_s))));

@@ -1,4 +1,4 @@
-//! Making instance and disk actors when they are needed.
+//! On-demand activation of instance and disk actors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::env::NodeEnv;
 /// First segment of the paths of instances and disks.
 pub(crate) const INSTANCE_KIND: &str = "instance";
 
-/// How long an actor without work and without a running guest stays. Lower makes it anew between
-/// the calls of one job; higher keeps some two kilobytes for each stopped instance and disk.
+/// How long an idle actor without a running guest stays alive. A shorter time would recreate it
+/// between the calls of one job; a longer one costs about 2 KiB per stopped instance and disk.
 const PASSIVATE_AFTER: Duration = Duration::from_secs(60);
 
-/// The activator of everything under `/instance`.
+/// Returns the activator for all paths under `/instance`.
 pub(crate) fn activator(
     env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
@@ -40,7 +40,7 @@ pub(crate) fn activator(
     }
 }
 
-/// The actor of a guest, made if it does not live.
+/// Returns the actor of an instance, and spawns it if necessary.
 pub(crate) fn activate(
     system: &System,
     env: &Arc<NodeEnv>,
@@ -58,15 +58,15 @@ pub(crate) fn activate(
             Ok(actor)
         }
         Err(error @ SpawnError::AlreadyLive(_)) => {
-            // Just being made by another thread, or just ending.
+            // Another thread is spawning the actor, or the actor is stopping.
             refs.instance(instance).ok_or_else(|| NotDelivered::Stopped(error.to_string()))
         }
         Err(error) => Err(NotDelivered::Stopped(error.to_string())),
     }
 }
 
-/// Children of the node's actor, so that they end with it; but one that cannot live must not take
-/// the others down.
+/// The actors are children of the node actor, so that they stop with it. Their failures are only
+/// reported, so that one failing actor does not take the others down.
 fn options(env: &NodeEnv) -> SpawnOptions {
     SpawnOptions {
         parent: Some(node_path(env.node)),
@@ -76,8 +76,8 @@ fn options(env: &NodeEnv) -> SpawnOptions {
     }
 }
 
-/// Whose path that is. Each has only one, and an instance only so many disks: otherwise whoever may
-/// send them nothing could still have any number of actors made.
+/// Parses an actor path. Only canonical paths and disk indices below the limit are accepted.
+/// Otherwise even a peer that may not send these actors anything could spawn any number of them.
 fn target_of(path: &ActorPath) -> Option<CallTarget> {
     let segments: Vec<_> = path.segments().collect();
     let (target, own_path) = match segments[..] {

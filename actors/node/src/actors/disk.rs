@@ -1,4 +1,4 @@
-//! `/instance/<uuid>/disk/<n>`: one disk.
+//! The disk actor, at `/instance/<uuid>/disk/<n>`.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 use crate::calls::{Answer, CallActor, CallCallQueue, take_call};
 use crate::env::NodeEnv;
 
-/// A disk. Owns nothing but the order of its calls; jobs send to it; it uses the storage. When it
-/// dies, the call at work is an open intent, and is resolved when the call is sent again.
+/// Runs the calls that jobs send for one disk, one at a time. Its only state is the call queue. If
+/// it crashes, the running call remains an open intent, which is resolved when the call is resent.
 pub(crate) struct DiskActor {
     env: Arc<NodeEnv>,
     target: CallTarget,

@@ -1,4 +1,4 @@
-//! `/instance/<uuid>`: one guest.
+//! The instance actor, at `/instance/<uuid>`.
 
 pub(crate) mod display;
 pub(crate) mod guest_requests;
@@ -31,21 +31,22 @@ use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 
-/// Most readers that wait for output of one guest. Each is a person or a program that looks; lower
-/// refuses some of a large audience, higher lets one client occupy the actor.
+/// Maximum number of clients that wait for console output of one guest. A lower limit would reject
+/// part of a large audience; a higher one would let one client monopolize the actor.
 const READERS_MAX: usize = 64;
 
-/// Time left to a reply that must arrive before its asker gives up. Lower than a slow network's
-/// round trip and the reader sees an error instead of *nothing yet*; higher shortens short waits.
+/// How long before the caller's deadline a reply is sent. It must exceed the round trip of a slow
+/// network, or readers get a timeout instead of an empty chunk. A larger one cuts short waits.
 const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
-/// How long to look for a guest. A hypervisor answers in milliseconds; one that hangs is looked at
-/// again with the next event.
+/// Timeout for querying a guest's state. A hypervisor normally answers in milliseconds; one that
+/// hangs is queried again on the next event.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A guest. Owns the order of its calls and its console; jobs and clients send to it; it uses the
-/// hypervisors. Lives as long as the guest runs or somebody asks, then it is passivated. When it
-/// dies the guest goes on; the call at work is an open intent; the console's ring begins anew.
+/// Runs the calls for one guest, one at a time, and serves its console and display to clients.
+///
+/// The actor is passivated when the guest is not running and no messages arrive. If it crashes, the
+/// guest keeps running, the running call remains an open intent, and the console buffer is reset.
 pub(crate) struct InstanceActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
@@ -56,17 +57,17 @@ pub(crate) struct InstanceActor {
     pub(super) lines: display::Lines,
     guest: Option<Followed>,
     n_readers: usize,
-    /// Whether its agent is being asked.
+    /// Whether a request to the guest agent is in flight.
     pub(super) asks_agent: bool,
-    /// Number of looks begun; only the answer to the last one counts.
+    /// The number of polls that were started. Only the result of the latest one is used.
     looks: u64,
 }
 
-/// The guest that is followed: a future stays at work as long as it is, which keeps the actor.
+/// The guest whose console is being read. The pending pump future keeps the actor alive.
 struct Followed {
     epoch: RunEpoch,
     hypervisor: HypervisorKind,
-    /// Tells the pump that the guest is gone.
+    /// Tells the console pump that the guest is gone.
     gone: watch::Sender<bool>,
 }
 
@@ -87,8 +88,8 @@ impl InstanceActor {
         }
     }
 
-    /// Looks for the guest and follows what it finds. Level-triggered: called whenever something
-    /// may have changed.
+    /// Queries the guest's state, and starts or stops following the guest accordingly. This is
+    /// level-triggered: call it whenever something may have changed.
     pub(crate) fn look(&mut self, ctx: &mut Context<Self>) {
         self.looks += 1;
         let number = self.looks;
@@ -119,8 +120,8 @@ impl InstanceActor {
         });
     }
 
-    /// Does what somebody at this machine wants, past the master. Calls of jobs wait meanwhile. One
-    /// that is at work refuses it, unless both stop the guest.
+    /// Runs a local override. Calls from jobs wait meanwhile. If a call is already running, the
+    /// override is rejected, unless both stop the guest.
     pub(crate) fn act_past_master(
         &mut self,
         what: PastMaster,
@@ -143,7 +144,7 @@ impl InstanceActor {
         ctx.spawn_then(acting, move |actor, done, ctx| {
             actor.console.open();
             actor.look(ctx);
-            // Whatever was known of an earlier end of the guest is over.
+            // Any record of an earlier shutdown of the guest is obsolete now.
             actor.tell_node(move |node, ctx| {
                 node.guest_stopped(instance, ctx);
                 node.list_guests(ctx);
@@ -166,7 +167,7 @@ impl InstanceActor {
         }
     }
 
-    /// Follows this guest from now on.
+    /// Switches the console to this guest, or closes it if there is none.
     fn follow(&mut self, found: Option<&GuestReport>, ctx: &mut Context<Self>) {
         let same = |guest: &Followed| {
             found.is_some_and(|r| r.epoch == guest.epoch && r.hypervisor == guest.hypervisor)
@@ -232,7 +233,7 @@ impl CallActor for InstanceActor {
     }
 
     fn call_begins(&mut self, message: &CallNode) {
-        // These can be cut short.
+        // These calls can be canceled or expedited.
         if matches!(
             message.call,
             NodeCall::InstanceStop(_)
@@ -251,21 +252,21 @@ impl CallActor for InstanceActor {
             self.env.backups.forget(self.instance);
         }
         if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
-            // Whatever it was being sent for is over.
+            // Any other call means that a pending migration is over.
             self.env.departures.end(self.instance);
             self.env.arrivals.forget(self.instance);
         }
     }
 
-    /// The guest may have changed in a way that no event tells, such as a start that leaves it
-    /// paused: both who follow it look again.
+    /// A call may change the guest without causing an event, for example by starting it paused. So
+    /// both this actor and the node actor poll the guest again.
     fn call_ended(&mut self, message: &CallNode, _: Option<&Answer>, ctx: &mut Context<Self>) {
         self.env.stops.end(self.instance);
         self.look(ctx);
         let kind = match &message.call {
             NodeCall::InstanceStart(start) => {
-                // Whoever reads the console right after the start must not be told that it is
-                // closed; the look closes it again if there is no guest.
+                // A client that reads the console right after the start must not find it closed.
+                // The poll closes it again if there is no guest.
                 self.console.open();
                 start.spec.hvparams.kind()
             }
@@ -359,7 +360,7 @@ impl Handler<WriteConsole> for InstanceActor {
     }
 }
 
-/// When a reply must leave to be in time.
+/// The latest time at which a reply can be sent and still arrive before the caller's deadline.
 fn reply_by(ctx: &Context<InstanceActor>) -> Instant {
     let deadline = ctx.delivery().deadline;
     deadline.checked_sub(REPLY_MARGIN).unwrap_or(deadline)

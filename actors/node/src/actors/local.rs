@@ -1,4 +1,4 @@
-//! `/local`: the break-glass actor of this node.
+//! The break-glass actor at `/local`, for operating this node without a master.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,17 +22,17 @@ use crate::calls::PastMaster;
 use crate::env::NodeEnv;
 use crate::journal::LastStart;
 
-/// How long a master may take to say that it can act. It asks the other holders of the log, which
-/// takes a round trip; a change of leader takes two seconds. Lower calls a slow master dead and
-/// lets somebody act past it; higher is waited by somebody who has none.
+/// How long the master may take to confirm that it has a quorum. That takes one round trip to the
+/// other Raft members, or two seconds if the leader changes. A shorter timeout would take a slow
+/// master for dead and allow a local override; a longer one delays operators who have no master.
 const MASTER_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Notes for whoever asked, or why not.
+/// The result of a local override: notes for the operator, or a fault.
 type Done = Result<Vec<String>, Fault>;
 
-/// The queue. Owns nothing; people on this machine send to it, through the daemon's socket; it asks
-/// the master whether it is there, and hands on to the actors of guests. When it dies it is made
-/// again, and whoever waited asks again.
+/// Serves operators on this machine through the daemon's socket. It checks whether a master is
+/// reachable, and forwards requests to the instance actors. It has no state to recover: after a
+/// crash it is restarted, and waiting clients must retry.
 pub(crate) struct LocalActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
@@ -44,7 +44,8 @@ impl LocalActor {
         Self { env, refs, lists_volumes: false }
     }
 
-    /// Hands an act to the guest's actor, unless a master can do it.
+    /// Forwards a local override to the instance actor. Unless `force` is set, the override is
+    /// rejected if a master is reachable.
     fn act(
         &self,
         instance: InstanceUuid,
@@ -74,7 +75,7 @@ impl LocalActor {
         });
     }
 
-    /// Asks the actor of a guest of this node, wherever the cluster believes it to be.
+    /// Sends a request to this node's actor for `instance`, wherever the cluster thinks it runs.
     fn ask_guest<M, T>(
         &self,
         instance: InstanceUuid,
@@ -102,7 +103,7 @@ fn not_reached(instance: InstanceUuid, why: &gantry_wire::NotDelivered) -> Fault
     Fault::from_error(FaultCode::NotDelivered, format!("reach the guest of {instance}"), why)
 }
 
-/// Whether a master answers that has a quorum behind it.
+/// Checks whether a master with a quorum is reachable.
 async fn master_seen(system: &System) -> MasterSeen {
     let cluster = system.actor_ref::<ConfirmMaster>(cluster_path());
     let asked = tokio::time::timeout(
@@ -118,7 +119,7 @@ async fn master_seen(system: &System) -> MasterSeen {
     MasterSeen::Unreachable { reason }
 }
 
-/// What runs and what was started last, one row for each instance, by name.
+/// Merges the running guests and the recorded starts into one row per instance, sorted by name.
 fn rows(all: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
     let AllGuests { guests, unreadable } = all;
     let known = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);

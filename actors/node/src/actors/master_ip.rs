@@ -1,5 +1,5 @@
-//! `/node/<uuid>/master-ip`: whether this machine has the address of the master, and the scripts of
-//! operators around that (X99).
+//! The actor at `/node/<uuid>/master-ip`, which activates and deactivates the master IP on this
+//! machine and runs the related hooks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,37 +16,39 @@ use crate::calls::run_as_master;
 use crate::env::NodeEnv;
 use crate::journal::Journal;
 
-/// How long this machine has the address without being asked again. A leader asks every three
-/// seconds; lower loses the address when a machine has a slow moment, higher leaves it longer on
-/// one whose daemon has died, while another has it already.
+/// How long this machine keeps the address without a renewal. The leader renews every three
+/// seconds. A shorter lease would lose the address during a brief stall; a longer one would leave
+/// it on a machine whose daemon has died while another machine already has it.
 const TERM: Duration = Duration::from_secs(10);
 
-/// How long neighbours are told again where the address is: as long as a daemon that died may have
-/// left it on another machine, which answers them, too.
+/// How long the address is announced to neighbors. A crashed daemon may have left it on another
+/// machine for that long, and that machine answers for it too.
 const ANNOUNCE_FOR: Duration = Duration::from_secs(12);
 
-/// Pause before an address that could not be taken down is tried again. Each attempt is a line in
-/// the log and may be a script of thirty seconds.
+/// Delay before retrying a failed deactivation. Each attempt logs a line and may run a script for
+/// thirty seconds.
 const AGAIN: Duration = Duration::from_secs(10);
 
 type Done = Result<(), Fault>;
 
-/// Owns the knowledge of what is up here; the leader on this machine sends it the address again and
-/// again, a new leader elsewhere tells it to let go. Nothing else is done while the address
-/// changes. When it dies it is made again, and takes down what is noted in the journal.
+/// Tracks whether the master IP is active on this machine.
+///
+/// The local leader renews the address periodically, and a new leader elsewhere asks for its
+/// release. No other message is handled while the address changes. After a crash the actor is
+/// restarted, and deactivates the address that the journal records.
 pub(crate) struct MasterIpActor {
     env: Arc<NodeEnv>,
     has: Option<Has>,
-    /// Takes it down when nobody prolongs it.
+    /// Releases the address unless the lease is renewed.
     lapse: Option<TimerHandle>,
 }
 
 #[derive(Clone)]
 struct Has {
     address: MasterIp,
-    /// The name of the cluster, where that is known.
+    /// The cluster name; empty if unknown.
     cluster: String,
-    /// Nothing while it is not known to be up, but may be.
+    /// When the address was activated. `None` if it may be active, but that is not certain.
     since: Option<Instant>,
 }
 
@@ -55,11 +57,11 @@ impl MasterIpActor {
         Self { env, has: None, lapse: None }
     }
 
-    /// Takes it down, if it is up; goes on trying until it is.
+    /// Deactivates the address if it may be active, and schedules a retry if that fails.
     fn release(&mut self, then: impl FnOnce(Done) + 'static, ctx: &mut Context<Self>) {
         self.lapse = None;
         let Some(has) = self.has.clone() else { return then(Ok(())) };
-        // Not waited for: another machine may be about to have the address.
+        // Do not wait for the hooks: another machine may be about to activate the address.
         self.run_scripts(MasterHook::IpTurndown, HookPhase::Pre, &has, ctx);
         let released = release(Arc::clone(&self.env), has.address.clone());
         ctx.hold_then(released, move |actor, released, ctx| {
@@ -80,7 +82,7 @@ impl MasterIpActor {
         });
     }
 
-    /// Beside everything else.
+    /// Runs hook scripts in the background, and ignores their result.
     fn run_scripts(&self, hook: MasterHook, phase: HookPhase, has: &Has, ctx: &Context<Self>) {
         let env = Arc::clone(&self.env);
         let cluster = has.cluster.clone();
@@ -94,7 +96,7 @@ impl MasterIpActor {
     }
 }
 
-/// What scripts are told of an address, as Ganeti tells it.
+/// The environment variables that describe the address to hook scripts, as in Ganeti.
 fn about(address: &MasterIp) -> Vec<(&'static str, String)> {
     vec![
         ("MASTER_NETDEV", address.netdev.clone().unwrap_or_default()),
@@ -118,13 +120,14 @@ async fn journal<T: Send + 'static>(
     env.journal(attempted, work).await.map_err(|error| error.fault(attempted))
 }
 
-/// Refuses a leader that was replaced. It may not know.
+/// Rejects a leader that has been replaced, which it may not know yet.
 async fn admit(env: &NodeEnv, reign: ReignId) -> Done {
     journal(env, "follow the master", move |journal| journal.install_reign(reign, &[])).await?;
     Ok(())
 }
 
-/// Puts an address up, or keeps it; changes what is known of this machine with every step.
+/// Activates the address or renews its lease. Updates `held` at each step, so that it is accurate
+/// even after a failure.
 async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Done {
     let HoldMasterIp { reign, address, cluster } = wanted;
     admit(env, reign).await?;
@@ -133,7 +136,8 @@ async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Don
             let announce = since.elapsed() < ANNOUNCE_FOR;
             return env.master_address.keep(&address, TERM, announce).await;
         }
-        // It must not keep the new one away: a script may have been replaced because it fails.
+        // A failed release must not block the new address: the operator may have replaced the
+        // setup script because it fails.
         Some(former) if former.address != address => {
             if let Err(fault) = env.master_address.release(&former.address).await {
                 let ip = former.address.ip;
@@ -166,7 +170,7 @@ impl Actor for MasterIpActor {
         Protocol::new().on::<HoldMasterIp>().on::<ReleaseMasterIp>().on::<MasterHasChanged>()
     }
 
-    /// Whoever starts leads nobody yet: what an earlier run has left goes.
+    /// A starting node is not the master yet, so it releases any address that an earlier run left.
     fn started(&mut self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let left = async move {
@@ -204,7 +208,7 @@ impl Handler<HoldMasterIp> for MasterIpActor {
             {
                 actor.run_scripts(MasterHook::IpTurnup, HookPhase::Post, &now, ctx);
             }
-            // What failed is taken down when its time is over, if it does not succeed before.
+            // A failure does not extend the lease: unless a retry succeeds, the address expires.
             if held.is_ok() || actor.lapse.is_none() {
                 actor.release_after(TERM, ctx);
             }

@@ -1,9 +1,8 @@
 //! The actors of a node: `/node/<uuid>`, `/instance/<uuid>`, `/instance/<uuid>/disk/<n>`,
-//! `/node/<uuid>/master-ip`, the address of the master, and `/local`, the endpoint of whoever is at
-//! the machine while no master is.
+//! `/node/<uuid>/master-ip`, and `/local`, which serves local operators when there is no master.
 //!
-//! They translate: messages into calls, events of hypervisors into reports. What they share is in
-//! `env`; what must survive them is in the journal and in the world.
+//! The actors turn messages into calls, and hypervisor events into reports. Their shared state is
+//! in `env`. After a restart they rely only on the journal and on the actual state of the machine.
 
 mod activate;
 mod disk;

@@ -1,4 +1,4 @@
-//! `/node/<uuid>`: the node itself.
+//! The node actor, at `/node/<uuid>`.
 
 pub(crate) mod guests;
 pub(crate) mod inspect;
@@ -37,31 +37,31 @@ use crate::env::NodeEnv;
 use crate::facts;
 use crate::feed::{FeedEvent, FeedState};
 
-/// First and longest wait before the guests are looked for again when that failed at the start.
-/// Lower asks a hypervisor that is itself starting too often; higher leaves the node out of the
-/// cluster that much longer.
+/// Initial and maximum backoff when adopting guests fails at startup. Shorter delays would query a
+/// starting hypervisor too often; longer ones would keep the node out of the cluster for longer.
 const ADOPT_RETRY_FIRST: Duration = Duration::from_millis(200);
 const ADOPT_RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// How long the answer to a node's own leaving may take on its way before the daemon stops. Lower
-/// may cut it off, and its sender would have to guess; higher only delays the stop.
+/// How long the daemon keeps running after leaving the cluster, so that its reply can arrive. If
+/// the reply were lost, the caller would have to guess the outcome.
 const LEAVE_GRACE: Duration = Duration::from_secs(1);
 
-/// How far the node has come.
+/// The startup state of the node.
 #[derive(Clone, Debug)]
 pub(crate) enum Readiness {
-    /// It looks for guests of an earlier run.
+    /// The node is looking for guests from an earlier run of the daemon.
     Adopting,
-    /// That failed, and is tried again.
+    /// Adopting the guests failed, and will be retried.
     NotYet(Fault),
-    /// It knows all guests and takes calls.
+    /// The node knows all its guests and accepts calls.
     Ready,
 }
 
-/// The node. Owns the list of its guests and the feed to the leader; the leader and jobs send to
-/// it; it tells instance actors to look again, and reports to `/cluster`. When it dies it is made
-/// again and looks at the world anew; its new feed goes on with the numbers of the old one and
-/// begins with a full report.
+/// Tracks the node's guests and reports them to the leader.
+///
+/// It handles requests from the leader and from jobs, tells instance actors when to poll their
+/// guests, and sends reports to `/cluster`. After a crash it is restarted and reads the actual
+/// state again. Its new feed continues the old sequence numbers and starts with a full report.
 pub(crate) struct NodeActor {
     pub(super) env: Arc<NodeEnv>,
     refs: Arc<ActorRefs>,
@@ -74,7 +74,7 @@ pub(crate) struct NodeActor {
     pub(super) tick: Option<TimerHandle>,
     pub(super) relist: Option<TimerHandle>,
     pub(super) local_tick: Option<TimerHandle>,
-    /// The newest leader that this node has heard of in this run.
+    /// The newest master term that this node has seen since it started.
     reign: Option<ReignId>,
     readiness: watch::Sender<Readiness>,
 }
@@ -101,7 +101,7 @@ impl NodeActor {
         }
     }
 
-    /// Finds the guests of an earlier run. Nothing else is handled meanwhile.
+    /// Adopts the guests of an earlier run. No other message is handled meanwhile.
     fn adopt(&mut self, retry: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         ctx.hold_then(find_all(env), move |actor, found, ctx| match found {
@@ -157,14 +157,14 @@ impl NodeActor {
                     tracing::info!(%kind, n_missed, "events of guests were missed");
                     actor.list_guests(ctx);
                 }
-                // The hypervisor is gone with the node's configuration; nothing will come.
+                // The hypervisor was dropped with the node's configuration; no more events follow.
                 Err(broadcast::error::RecvError::Closed) => return,
             }
             actor.follow(kind, events, ctx);
         });
     }
 
-    /// A new leader knows nothing of this node: it is told at once.
+    /// Reports to a new leader immediately, because it knows nothing about this node.
     fn report_to(&mut self, reign: ReignId, ctx: &mut Context<Self>) {
         if self.reign < Some(reign) {
             self.reign = Some(reign);
@@ -172,7 +172,7 @@ impl NodeActor {
         }
     }
 
-    /// Leaves after a moment, so that the answer is sent first.
+    /// Leaves the cluster after a short delay, so that the reply is sent first.
     fn leave_soon(&self, ctx: &mut Context<Self>) {
         ctx.after(LEAVE_GRACE, |actor, _| actor.env.membership.left()).detach();
     }
@@ -213,7 +213,7 @@ impl Actor for NodeActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.readiness.send_replace(Readiness::Adopting);
-        // Subscribed before looking, so that no change between the two is missed.
+        // Subscribe before listing the guests, so that no change in between is missed.
         for hypervisor in self.env.hypervisors.iter() {
             self.follow(hypervisor.kind(), hypervisor.events(), ctx);
         }
@@ -246,7 +246,7 @@ impl Handler<CallNode> for NodeActor {
         if !matches!(message.call, NodeCall::NodePowerCycle(_)) {
             return take_call(self, message, reply, ctx);
         }
-        // It is for a node that hangs, so it waits neither for other calls nor for the journal.
+        // A power cycle is meant for a hung node, so it bypasses the call queue and the journal.
         let env = Arc::clone(&self.env);
         let acting = async move { crate::calls::handler(&message.call).act(&env).await };
         ctx.spawn_then(acting, |_, answer, _| reply.send(answer));
@@ -326,8 +326,8 @@ impl Handler<Depart> for NodeActor {
     }
 }
 
-/// Accepts the leader of that reign, unless the journal knows a newer one. A former leader may not
-/// know yet that it was replaced.
+/// Accepts the leader of this term, unless the journal has a newer term. A former leader may not
+/// know yet that it has been replaced.
 pub(super) async fn obey(env: &NodeEnv, reign: ReignId) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_reign(reign, &[]);
     let installed = env.journal("record the new master", install).await;
@@ -363,7 +363,8 @@ impl Handler<QueryActors> for NodeActor {
     }
 }
 
-/// `now` on both clocks: people know only the wall's.
+/// `now` and `wall` are the current time on the monotonic clock and on the wall clock. They are
+/// used to convert instants into timestamps.
 fn row(node: &str, info: &ActorInfo, (now, wall): (Instant, Duration)) -> ActorRow {
     let in_us = |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     ActorRow {

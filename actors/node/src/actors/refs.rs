@@ -1,4 +1,4 @@
-//! How the actors of one node find each other.
+//! The registry through which the actors of a node find each other.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -11,9 +11,9 @@ use super::{InstanceActor, NodeActor};
 /// Refs to the actors of this node.
 #[derive(Default)]
 pub(crate) struct ActorRefs {
-    /// The node's actor, for changes of guests that its hypervisor does not push.
+    /// The node actor, which is told of guest changes that cause no hypervisor event.
     pub(crate) node: OnceLock<LocalRef<NodeActor>>,
-    /// The instance actors that live, for events of their guests.
+    /// The live instance actors, which are told of their guests' events.
     instances: Mutex<BTreeMap<InstanceUuid, LocalRef<InstanceActor>>>,
 }
 

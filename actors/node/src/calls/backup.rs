@@ -1,4 +1,4 @@
-//! The call for work on a repository. Between two calls the work rests in memory.
+//! The handler of [`NodeBackup`]. An unfinished task stays in memory between calls.
 
 pub(crate) mod checkpoints;
 pub(crate) mod live_restore;
@@ -27,7 +27,8 @@ use super::disk::{again, refuse_in_use};
 use super::exports::dump::{Canceled, DUMP_TIME, failed};
 use crate::env::NodeEnv;
 
-/// An instance has one work at most, so that new work replaces what a lost job has left.
+/// The key of the call's task in `env.backups`. An instance has at most one task, so a new task
+/// replaces the one that a lost job has left behind.
 fn place(call: &NodeBackup) -> Uuid {
     call.instance().map_or(call.work, |instance| instance.0)
 }
@@ -39,7 +40,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
     Ok(env.content.work("use a repository", move || Ok(work())).await??)
 }
 
-/// Answers a question about a repository.
+/// Opens a repository and runs `query` on it. An error becomes [`Fact::No`].
 pub(crate) async fn look(
     env: &NodeEnv,
     repository: &Repository,
@@ -50,7 +51,7 @@ pub(crate) async fn look(
     answer.unwrap_or_else(|error| Fact::No { reason: ErrorChain(&*error).to_string() })
 }
 
-/// `None` if there is nothing more to do.
+/// Starts the task. Returns `None` if nothing remains to be done.
 async fn begin(
     env: &NodeEnv,
     call: &NodeBackup,
@@ -104,7 +105,8 @@ async fn begin(
     }))
 }
 
-/// Returns how far it is, unless it has ended. What has not ended is left in `env.backups`.
+/// Runs the task for about `time_slice`. Returns the progress if it is unfinished, in which case it
+/// stays in `env.backups`.
 async fn advance(
     env: &NodeEnv,
     call: &NodeBackup,
@@ -153,7 +155,7 @@ async fn advance(
     }
 }
 
-/// Frees all that the work holds, whether it has succeeded or not. Returns warnings.
+/// Releases the task's resources, whether it has succeeded or not. Returns warnings.
 async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
     let resting = env.backups.all().remove(&place(call));
     let abandon = move || resting.map_or(Ok(()), |(_, mut work)| work.abandon());
@@ -167,7 +169,7 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
     let attempted = format!("use repository {}", call.repository.name);
     let mut outcome = CallOutcome::default();
     if let Some(time) = call.report_after {
-        // Each time, because a guest can be started without the master.
+        // Check on every call, because a guest can be started without the master.
         let idle = match &call.action {
             BackupAction::Create(new) if new.reads == BackupSource::Disks => {
                 new.disks.iter().map(|(_, disk)| disk).collect()
@@ -185,7 +187,7 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             }
             Ok(None) => {}
             Err(error) => {
-                // The rollback tries again, and reports them.
+                // The rollback repeats the cleanup and reports its warnings.
                 let _warnings = end(env, call, false).await;
                 return Err(failed(&error, &attempted));
             }

@@ -1,4 +1,4 @@
-//! Calls to disks.
+//! Handlers of the basic disk calls, and helpers for all calls that use disks.
 
 pub(crate) mod grow;
 pub(crate) mod mirror;
@@ -38,7 +38,7 @@ pub(super) fn storage_of(
     env.storage.get(disk.template()).map_err(|error| disk_fault(&error, attempted))
 }
 
-/// The disk for people. Its job names the instance, of which the node only knows the id.
+/// Names a disk in messages. The job adds the instance's name, as the node only knows its id.
 pub(super) fn name_of(disk: &Volume) -> String {
     format!("disk {}", disk.index)
 }
@@ -46,7 +46,7 @@ pub(super) fn name_of(disk: &Volume) -> String {
 pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>) -> Recovery {
     match storage_of(env, disk, "check the state of a disk") {
         Ok(storage) => storage.recover(intent).await,
-        // The storage was taken out of the node's set-up meanwhile: its disks cannot be seen.
+        // The backend has been removed from the node's configuration, so the disk is inaccessible.
         Err(fault) => Recovery::Unknown(fault.one_line()),
     }
 }
@@ -113,13 +113,13 @@ impl CallHandler for DiskRename {
     }
 }
 
-/// How often a volume is looked at that is open, and the wait between. udev opens one for a moment
-/// after a guest has closed it.
+/// How many times an open volume is polled, and at what interval. udev opens a volume briefly after
+/// a guest has closed it.
 const OPEN_LOOKS: u32 = 10;
 const OPEN_PAUSE: Duration = Duration::from_millis(300);
 
-/// A logical volume stays active when it is detached, so that would not fail for one that is
-/// mounted.
+/// Waits until a logical volume is closed. Detaching leaves a logical volume active, so it would
+/// not fail for a mounted one.
 pub(super) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
     for _ in 0..OPEN_LOOKS {
         if !disk.template().is_on_lvm() || !storage.find(disk).await?.is_some_and(|it| it.in_use) {
@@ -191,7 +191,8 @@ impl CallHandler for DiskFence {
     }
 }
 
-/// For a later [`DiskFence`], once these disks are open for writing. Returns warnings.
+/// Records the clients of disks that were just opened for writing, so that a later [`DiskFence`]
+/// can fence them. Returns warnings.
 pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut warnings = Vec::new();
     for disk in disks {
@@ -227,13 +228,13 @@ impl CallHandler for DiskCopy {
     }
 }
 
-/// Whether all that was written is never looked up: that takes as long as writing it again, which
-/// is absolute.
+/// Recovers an idempotent call by running it again. Checking what an interrupted call has written
+/// would take as long as repeating it.
 pub(super) fn again() -> BoxFuture<'static, Recovery> {
     async { Recovery::NotStarted }.boxed()
 }
 
-/// A disk is not taken from under a guest, whoever orders it.
+/// Fails if a guest uses the disk, regardless of who requests the operation.
 pub(super) async fn refuse_in_use(
     env: &NodeEnv,
     disk: &Volume,
@@ -244,7 +245,7 @@ pub(super) async fn refuse_in_use(
     Err(Fault::new(FaultCode::WrongState, text).within(attempted))
 }
 
-/// The hypervisor whose guest has the disk, if there is one.
+/// The hypervisor whose guest uses the disk, if there is one.
 pub(super) async fn used_by(
     env: &NodeEnv,
     disk: &Volume,
@@ -298,7 +299,7 @@ impl CallHandler for DiskWriteImage {
     }
 }
 
-/// What was done to an image that was not copied as it is.
+/// The notes for the job's log if an image was unpacked or converted.
 fn conversion(image: &str, format: ImageFormat) -> Vec<String> {
     match format {
         ImageFormat::Raw => Vec::new(),
@@ -307,8 +308,8 @@ fn conversion(image: &str, format: ImageFormat) -> Vec<String> {
     }
 }
 
-/// How long a part takes that is worth a line in the job's log, beside the first of a disk.
-/// Ganeti's minute: lower fills the log, higher leaves whoever waits without a sign.
+/// The job's log reports the first chunk of a disk, and each chunk that takes at least this long,
+/// as in Ganeti. A shorter time would flood the log; a longer one would leave users without news.
 const WORTH_A_LINE: Duration = Duration::from_secs(60);
 
 impl CallHandler for DiskWipe {

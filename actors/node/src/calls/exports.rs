@@ -1,4 +1,4 @@
-//! The node that keeps an export: its calls, and the dumps that other nodes open.
+//! Handlers on the node that stores an export: its calls, and access to its dumps by other nodes.
 
 pub(crate) mod capture;
 pub(crate) mod cross_cluster;
@@ -45,7 +45,7 @@ pub(crate) async fn look(env: &NodeEnv, path: Option<String>) -> Result<Fact, Fa
     Ok(found.unwrap_or_else(|error| Fact::No { reason: error.to_string() }))
 }
 
-/// Returns lines for the job's log.
+/// Applies the call to the export directory. Returns lines for the job's log.
 fn change(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
     match call {
         NodeExport::Begin { name, .. } => exports.begin(name)?,

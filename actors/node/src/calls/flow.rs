@@ -1,11 +1,11 @@
-//! The way of every call: fence, intent, effect, result.
+//! The phases that every node call goes through: fence, intent, effect, result.
 //!
 //! ```text
-//!  begin ──New──────────────────────────▶ act ──▶ record ──▶ answer
-//!    ├──Open──▶ recover ──NotStarted──────▲         ▲
-//!    │             └──Done, Failed, Unknown─────────┘
-//!    ├──Finished──────────────────────────────────────────────▶ answer
-//!    └──refused ──────────────────────────────────────────────▶ answer
+//!  begin ──New──────────────────────────▶ execute ──▶ record ──▶ answer
+//!    ├──Open──▶ recover ──NotStarted──────▲             ▲
+//!    │             └──Done, Failed, Unknown─────────────┘
+//!    ├──Finished───────────────────────────────────────────────▶ answer
+//!    └──refused────────────────────────────────────────────────▶ answer
 //! ```
 
 use std::time::Duration;
@@ -21,25 +21,25 @@ use crate::env::{JournalUse, NodeEnv};
 use crate::failpoints::CrashAt;
 use crate::journal::{Begin, JournalError};
 
-/// How often a result is offered to a disk that refuses it. With the wait between them that is
-/// about a second: what passes in that time is a hiccup. More would keep the guest's other calls
-/// waiting for a disk that is full; fewer would leave the sender in doubt for nothing.
+/// How many times to try writing a result to the journal. With the delays this covers a disk error
+/// of about a second. More would block the guest's other calls while the disk is full; fewer would
+/// needlessly leave the caller without an outcome.
 const RECORD_TRIES: u32 = 5;
 
-/// The wait between two of them.
+/// The delay between two tries.
 const RECORD_PAUSE: Duration = Duration::from_millis(250);
 
-/// How a call ended, as far as the sender may know.
+/// How a call ended, from the caller's point of view.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// For certain.
+    /// The outcome is known.
     Answer(Result<CallOutcome, Fault>),
-    /// Nobody can say yet: no answer is given, so that the sender learns *outcome unknown* and
-    /// sends the same step again. A fault as an answer would be the end of the step.
+    /// The outcome is not known yet. No answer is sent, so the caller sees *outcome unknown* and
+    /// resends the step. Answering with a fault would end the step.
     Unsettled(Fault),
 }
 
-/// Makes a call.
+/// Executes a call, and journals it before and after.
 pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
     let name = message.call.wire_name();
     env.crash_points.pass(CrashAt::BeforeIntent, name).await;
@@ -51,7 +51,7 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
     let result = match begin {
         Begin::Finished(result) => return Ended::Answer(answer(result)),
         Begin::New => act(env, &message.call).await,
-        // The journal has checked that it is the same call, but its copy lacks the secrets.
+        // The journal has checked that this is the same call, but its copy lacks the secrets.
         Begin::Open(_) => resume(env, &message.call).await,
     };
     let result = match result {
@@ -97,11 +97,11 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
     })
 }
 
-/// Does what has not been done. `Err`: nobody can say how it ended.
+/// Executes a call that has not been started. `Err` means that the outcome is unknown.
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let limit = call.timeout();
     let ended = stall::unless_stalled(limit, handler(call).act(env)).await;
-    // Progress that was not fetched is outdated now.
+    // Progress reports that were not fetched are out of date now.
     let (unheard, _) =
         call.remarks_on().map(|instance| env.remarks.take(instance)).unwrap_or_default();
     match ended {
@@ -118,7 +118,7 @@ async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     }
 }
 
-/// Finds out how an intent ended, and does what has not been begun.
+/// Finds out how an interrupted call ended, and executes it if it had not started.
 async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     tracing::info!(call = call.wire_name(), "checking the outcome of an interrupted step");
     match recovered(recover(env, call).await?) {
@@ -135,7 +135,7 @@ async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
     })
 }
 
-/// The result that a recovery tells; `None` if it was not begun.
+/// Converts a recovery to a step result; `None` if the call had not started.
 fn recovered(recovery: Recovery) -> Option<StepResult> {
     match recovery {
         Recovery::Done(outcome) => Some(StepResult::Done(outcome)),

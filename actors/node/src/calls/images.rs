@@ -1,6 +1,6 @@
-//! A node's copies of the cluster's images: how they are made, passed on and used.
+//! Creates, distributes and uses this node's copies of the cluster's images.
 //!
-//! Every node may read every copy, because it may have to install an instance from it.
+//! Every node may read every copy, because any node may have to install an instance from it.
 
 pub(crate) mod download;
 
@@ -39,16 +39,16 @@ use crate::storage::images::ImageFiles;
 /// The file that becomes the first copy of an image.
 const NEW: &str = "new";
 
-/// An image that waits to be written to one disk.
+/// A downloaded image that waits to be written to a single disk.
 const PREFETCHED: &str = "prefetched";
 
-/// What a compressed file contains, if that still has to be converted.
+/// The contents of a compressed file, if they still have to be converted.
 const INNER: &str = "inner";
 
-/// How often free space is checked. Higher lets a fast network use up the reserve in between.
+/// How often free space is checked. Higher lets a fast download use up the reserve between checks.
 const SPACE_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
-/// A copy on its way to another node, in the form of a dump.
+/// The bulk stream that sends an image to another node, in dump format.
 pub(crate) struct ImageCopy;
 
 impl BulkKind for ImageCopy {
@@ -57,7 +57,7 @@ impl BulkKind for ImageCopy {
     type Header = ImageUuid;
 }
 
-/// The part of the node that has the copy.
+/// Sends this node's copy of an image.
 pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
     let path = ImageFiles::of(&env.state_dir, image).copy();
     let stream = &mut stream;
@@ -73,7 +73,8 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
     }
 }
 
-/// Runs `make`, which writes the file [`NEW`], unless an earlier attempt has succeeded.
+/// Stores the first copy of an image. Runs `make`, which writes the file [`NEW`], unless an earlier
+/// attempt has already succeeded.
 async fn first_copy(
     env: &NodeEnv,
     files: ImageFiles,
@@ -99,7 +100,7 @@ async fn store(
     let [new, inner] = [NEW, INNER].map(|name| files.path(name));
     let create = move || Ok((files.create(NEW)?, files.create(INNER)?));
     let (made, unpacked) = on_thread(env, create).await?;
-    // The file is in our own directory by now, under a name that means nothing to the user.
+    // Errors name our local file, which means nothing to the user, so `explain` replaces the name.
     let [own, own_inner] = [&path, &inner].map(|it| it.display().to_string());
     let convert = move || {
         let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
@@ -113,7 +114,8 @@ async fn store(
     Ok(CallOutcome::with_notes(notes))
 }
 
-/// Uses a raw copy of an image that the cluster does not keep. `place` is a path or a URL.
+/// Calls `work` with a temporary raw copy of an image that the cluster does not store. `location`
+/// is a path or a URL.
 pub(super) async fn with_raw<T>(
     env: &NodeEnv,
     (image, place): (ImageUuid, &str),
@@ -134,7 +136,7 @@ pub(super) async fn with_raw<T>(
     done.and_then(|done| removed.map(|()| done))
 }
 
-/// Writes the file [`NEW`].
+/// Downloads an image and converts it to the raw file [`NEW`].
 async fn make_raw(
     env: &NodeEnv,
     (image, place): (ImageUuid, &str),
@@ -150,7 +152,7 @@ async fn make_raw(
             if patience.left() == gantry_hv::Left::GivenUp {
                 return Err(Canceled.into());
             }
-            // curl ends a download that stalls.
+            // curl aborts a download that stalls.
             gantry_host::stall::made();
         }
         store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
@@ -164,7 +166,7 @@ async fn make_raw(
     made
 }
 
-/// Writes the file [`PREFETCHED`], or leaves no file of the image.
+/// Writes the file [`PREFETCHED`]. After a failure, removes all files of the image.
 async fn prefetch(
     env: &NodeEnv,
     (image, url): (ImageUuid, &str),
@@ -201,7 +203,7 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
         let copy = to.try_clone()?;
         let sink = Sink::Here(DumpWriter::new(to, DumpTarget::File));
         carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME).into()).await?;
-        // The sizes of images are whole MiB.
+        // The size of an image is a whole number of MiB.
         on_thread(env, move || {
             copy.set_len(copy.metadata()?.len().next_multiple_of(MiB(1).bytes()))?;
             copy.sync_all()
@@ -209,12 +211,13 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
         .await
     };
     let copied = copied.await;
-    // If it stays open, detaching says so.
+    // If the device stays open, detaching it produces a warning.
     let _open = await_closed(&*storage, disk).await;
     let warnings = detach_all(env, std::slice::from_ref(disk)).await;
     copied.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
 }
 
+/// Copies an image from the first node in `from` that can provide it.
 async fn fetch(
     env: &NodeEnv,
     (image, content): (ImageUuid, &ImageContent),
@@ -262,7 +265,7 @@ async fn fetch(
     Err(warnings.join("; ").into())
 }
 
-/// Ends when the file system is nearly full. curl and other nodes do not know its size.
+/// Returns an error once the file system is nearly full. Neither curl nor other nodes check that.
 async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(SPACE_PAUSE).await;
@@ -321,7 +324,7 @@ impl CallHandler for NodeImage {
                 ImageAction::Write { disk } => ("write the image to disk 0", Some(disk)),
                 ImageAction::Remove => ("remove the image", None),
             };
-            // A prefetch watches the space itself, and cleans up.
+            // A prefetch monitors free space and cleans up by itself.
             let takes_space = !matches!(
                 self.action,
                 ImageAction::Write { .. } | ImageAction::Prefetch { .. } | ImageAction::Remove
@@ -335,7 +338,7 @@ impl CallHandler for NodeImage {
                 done = perform(env, self) => done,
                 Err(full) = watch_space(env, self.image), if takes_space => Err(full),
             };
-            // A part of a copy must not keep the file system full.
+            // A partial copy must not keep the file system full.
             if let (Err(_), ImageAction::Fetch { instance, .. }) = (&done, &self.action) {
                 let part = ImageFiles::of(&env.state_dir, self.image).path(&instance.to_string());
                 let removed = on_thread(env, move || durable::remove(&part)).await;

@@ -1,4 +1,4 @@
-//! Calls to guests.
+//! Node calls that start, stop and reboot guests.
 
 pub(crate) mod helper_guest;
 pub(crate) mod hotplug;
@@ -40,12 +40,12 @@ pub(super) fn hypervisor(
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -> Recovery {
     match hypervisor(env, kind, "check the state of a guest") {
         Ok(hypervisor) => hypervisor.recover(intent).await,
-        // The hypervisor was taken out of the node's set-up meanwhile: its guests cannot be seen.
+        // The hypervisor has since been disabled on this node, so its guests cannot be seen.
         Err(fault) => Recovery::Unknown(fault.one_line()),
     }
 }
 
-/// Attaches a disk for the guest with this name.
+/// Attaches a disk for a guest, and creates the disk's symlink.
 pub(super) async fn attach(
     env: &NodeEnv,
     disk: &Volume,
@@ -76,8 +76,8 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
     Ok(sources)
 }
 
-/// A file system that the node and the guest have both mounted is soon corrupt (row S116). The
-/// kernel refuses an exclusive open of such a device.
+/// Fails if a disk is mounted on the node, which the kernel shows by refusing an exclusive open. A
+/// file system that both the node and the guest have mounted is soon corrupt.
 async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> Result<(), Fault> {
     use std::os::unix::fs::OpenOptionsExt;
     for (disk, device) in spec.disks.iter().zip(devices) {
@@ -92,7 +92,7 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         let attempted = format!("start instance {}", spec.name);
         let opened = env.on_disk("open a disk", open).await;
         let opened = opened.map_err(|error| pool_fault(&error, &attempted))?;
-        // Any other failure is the hypervisor's to report.
+        // The hypervisor reports any other failure.
         if opened.is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy) {
             return Err(disk_fault(&StorageError::InUse { name }, &attempted));
         }
@@ -100,8 +100,8 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
     Ok(())
 }
 
-/// Gives up the disks of a guest that does not run. A disk that stays attached harms nobody:
-/// attaching it again says the same. Says which do.
+/// Detaches the disks of a guest that is not running, and returns a note for each failure. A disk
+/// that stays attached is harmless, because attaching is idempotent.
 pub(super) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut notes = Vec::new();
     for disk in disks {
@@ -148,7 +148,7 @@ impl CallHandler for InstanceStart {
                     Ok(CallOutcome { warnings, ..CallOutcome::with_notes(started.notes) })
                 }
                 Err(error) => {
-                    // A guest that was there before uses them still.
+                    // A guest that was already running still uses the disks.
                     if matches!(hypervisor.query(spec.instance).await, Ok(None)) {
                         let _logged = detach_all(env, &spec.disks).await;
                     }
@@ -164,8 +164,9 @@ impl CallHandler for InstanceStart {
     }
 }
 
-/// A guest never runs twice, not under another hypervisor of this node either. Each hypervisor sees
-/// to its own guests once more when it starts one; this also spares attaching disks for nothing.
+/// Fails if the instance already runs on this node, under another hypervisor or epoch. Each
+/// hypervisor checks its own guests again when it starts one; checking here first also avoids
+/// attaching disks needlessly.
 pub(super) async fn refuse_second(
     env: &NodeEnv,
     spec: &GuestSpec,
@@ -208,11 +209,11 @@ impl CallHandler for InstanceStop {
             let stopped = hypervisor.stop(self.instance, patience).await;
             env.resources_changed.notify_one();
             if stopped.is_ok() {
-                // A job that was lost may have left them.
+                // A lost job may have left NBD exports behind.
                 env.loans.end(self.instance);
             }
             let stopped = stopped.map_err(|error| match error {
-                // What became of the guest is all that there is to say.
+                // The guest's state is the whole message, so no context is added.
                 HvError::StillRuns { .. } => Fault::new(error.code(), error.to_string()),
                 error => guest_fault(&error, &attempted),
             })?;
@@ -223,8 +224,8 @@ impl CallHandler for InstanceStop {
         .boxed()
     }
 
-    /// The guest tells whether it was stopped. Whether its disks were given up need not be known:
-    /// to give them up again changes nothing.
+    /// The guest's state shows whether it was stopped. The disks are simply detached again, because
+    /// detaching is idempotent.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             let mut recovered = recover(env, self.hypervisor, GuestIntent::Stop(self)).await;
@@ -237,10 +238,10 @@ impl CallHandler for InstanceStop {
     }
 }
 
-/// What the job's log should say of the way a guest ended.
+/// The job log's note on how a guest was stopped, if any.
 fn note(stopped: StoppedBy) -> Option<&'static str> {
     match stopped {
-        // Of one that was down already Ganeti says nothing either.
+        // As in Ganeti, there is no note for a guest that was already down.
         StoppedBy::Guest | StoppedBy::KilledUnasked | StoppedBy::AlreadyDown => None,
         StoppedBy::KilledAfterTimeout => Some("it did not shut down in time and was killed"),
     }

@@ -1,10 +1,10 @@
-//! The node calls: what each does and how its end is found out after a crash.
+//! The node calls: what each one does, and how its outcome is determined after a crash.
 //!
-//! Called by the actors of the node only. A new call in the model's table does not build until it
-//! implements [`CallHandler`].
+//! Only the node's actors use this module. A new call in the model's table does not compile until
+//! it implements [`CallHandler`].
 //!
-//! Deliberately absent: fencing, journalling and the order of things, which are the same for every
-//! call (`flow`), and every decision whether a call should be made at all.
+//! Fencing and journaling are the same for every call, and live in `flow`. Handlers do not decide
+//! whether a call should be made.
 
 mod backup;
 mod disk;
@@ -39,12 +39,13 @@ pub(crate) use queue::{
 
 use crate::env::NodeEnv;
 
-/// One node call.
+/// The implementation of one node call.
 pub(crate) trait CallHandler {
-    /// Does it. A failure must leave nothing half done, or say so in its fault.
+    /// Executes the call. A failure must leave no partial change behind, or say so in its fault.
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>>;
 
-    /// Asks the world how an earlier `act` ended. Never guesses, never acts.
+    /// Determines from the node's actual state how an interrupted call ended. Never guesses, and
+    /// never executes the call.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery>;
 }
 

@@ -1,4 +1,4 @@
-//! Calls to the node itself.
+//! Node calls that act on the node itself rather than on a guest or a disk.
 
 pub(crate) mod hooks;
 pub(crate) mod machine;
@@ -26,7 +26,7 @@ impl CallHandler for NodeDelay {
         .boxed()
     }
 
-    /// Waiting leaves nothing behind; a wait that was cut short is waited again in full.
+    /// A delay has no side effects, so an interrupted one is repeated in full.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
@@ -64,7 +64,7 @@ impl CallHandler for NodeTrust {
         .boxed()
     }
 
-    /// Whatever is stored, storing this is the same done once or twice.
+    /// Storing the CA bundle is idempotent.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }
@@ -86,8 +86,8 @@ impl CallHandler for NodeRenewCertificate {
         .boxed()
     }
 
-    /// The stored certificate says by whom and when it was made. A crash before it was stored
-    /// leaves the old one, and one that nobody has.
+    /// The stored certificate shows its issuer and its issue time. A crash before the new
+    /// certificate was stored leaves the old one in place, and the new one is never used.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             match env.membership.is_renewed(&self.authority, self.issued_from).await {

@@ -1,4 +1,4 @@
-//! Runs the scripts of OS definitions (X76 to X79).
+//! Runs the scripts of OS definitions; see ganeti-os-interface(7).
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -23,23 +23,23 @@ use super::instance::detach_all;
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::disk_fault;
 
-/// The call is given up much earlier if nothing happens; this ends a script that only talks.
+/// Ends a script that keeps printing but never finishes. A stalled script is ended much earlier.
 const TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A script that prints more is in a loop, and would fill the disk of the node's journal.
+/// A script that prints more is stuck in a loop, and would fill the disk that holds the journal.
 const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// How many logs are kept.
 const LOGS_KEPT: usize = 100;
 
-/// How much of its output is read at a time, and how much of that explains a failure.
+/// How much of a log is read at a time, and how many of its last lines go into a fault.
 const TAIL_BYTES: u64 = 8 * 1024;
 const TAIL_LINES: usize = 20;
 
-/// Pause between two looks at a script's log and disks.
+/// How often a script's log and disks are checked for progress.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a killed script may take to release its disks. A recovery has a minute.
+/// How long a killed script may take to release its disks. A recovery may take one minute.
 const END_SECONDS_MAX: &str = "40";
 
 pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
@@ -92,7 +92,7 @@ impl CallHandler for InstanceRunOsScript {
         .boxed()
     }
 
-    /// The script is being killed. The rollback must not begin before it has ended.
+    /// Waits for the script, which is being killed. The rollback must not start before it exits.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             let log = log_of(self, env);
@@ -119,7 +119,7 @@ async fn await_end(env: &NodeEnv, log: &Path) {
     }
 }
 
-/// Through the kernel, also where a guest would use a library.
+/// Attaches the disks as kernel devices, even those that a guest accesses through a library.
 async fn attach(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
@@ -139,17 +139,18 @@ async fn attach(
     Ok(paths)
 }
 
-/// Returns warnings.
+/// Waits until the disks are closed, and detaches them. Returns warnings.
 async fn release(call: &InstanceRunOsScript, env: &NodeEnv) -> Vec<String> {
     for disk in &call.disks {
         if let Ok(storage) = env.storage.get(disk.template()) {
-            // If it stays open, detaching says so.
+            // If the device stays open, detaching it produces a warning.
             let _open = await_closed(&*storage, disk).await;
         }
     }
     detach_all(env, &call.disks).await
 }
 
+/// Returns the private and secret OS parameters, whose values must not appear in any log.
 pub(super) fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
     match &call.secret {
         SecretParams::Given(secret) => call.private.with(secret),
@@ -199,8 +200,8 @@ pub(super) fn variables(
     all
 }
 
-/// The first shell is killed with the daemon, or when the call is given up. The second one then
-/// gets SIGTERM, and can clean up.
+/// Wraps the script in two shells. The outer shell is killed when the daemon dies or the call is
+/// abandoned. The inner shell then gets SIGTERM, and can clean up.
 fn command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) -> Command {
     Command::new("/usr/bin/setpriv")
         .args(["--pdeathsig", "KILL", "sh", "-c", r#""$@"; exit $?"#, "sh"])
@@ -250,9 +251,9 @@ async fn run(
     Err(Fault::new(code, [vec![text], lines].concat().join("\n")))
 }
 
-/// The end of what follows this offset of its log, and where that begins.
+/// Reads the tail of the log after the offset `from`. Returns where the tail starts, and its bytes.
 async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, Vec<u8>) {
-    // A script can print a hidden value in any form, as `set -x` does.
+    // A script can print a private or secret value in any form, for example with `set -x`.
     if hidden(call).names().next().is_some() {
         return (from, Vec::new());
     }
@@ -261,7 +262,7 @@ async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, V
         .unwrap_or((from, Vec::new()))
 }
 
-/// Passes on the lines that follow the first `n_shown` bytes of its log.
+/// Forwards the lines after the first `n_shown` bytes of the log to the job log.
 async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u64, is_over: bool) {
     let (start, mut bytes) = output(call, env, *n_shown).await;
     if !is_over {
@@ -284,7 +285,8 @@ fn how_it_failed(error: &CommandError) -> String {
 
 const USE_LOG: &str = "use the log of an OS script";
 
-/// Reports progress while the script prints or writes to a disk. Returns why it must be killed.
+/// Reports progress while the script prints or writes to a disk. Returns only if the script must be
+/// killed, with the reason.
 async fn watch(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
@@ -316,7 +318,7 @@ async fn watch(
     }
 }
 
-/// A script can print much more between two looks.
+/// Truncates the log, because a script can print far past the limit between two checks.
 fn cut_to_limit(log: &Path) -> io::Result<()> {
     match log.metadata() {
         Ok(about) if about.len() > LOG_BYTES_MAX => {
@@ -326,7 +328,7 @@ fn cut_to_limit(log: &Path) -> io::Result<()> {
     }
 }
 
-/// Something that changes when a file or a block device is written.
+/// Returns a value that changes whenever the file or block device is written.
 fn writes(disk: &Path) -> Option<String> {
     let about = disk.metadata().ok()?;
     if about.is_file() {
@@ -334,11 +336,11 @@ fn writes(disk: &Path) -> Option<String> {
     }
     let [major, minor] = [nix::sys::stat::major, nix::sys::stat::minor].map(|it| it(about.rdev()));
     let counters = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
-    // The sectors that were written. Others read it too, such as udev and LVM.
+    // Only the sectors written count, because udev, LVM and others also read the device.
     counters.split_whitespace().nth(6).map(str::to_owned)
 }
 
-/// Removes the oldest logs, and an earlier one of this name with its lock.
+/// Removes the oldest logs, and any earlier log with this name, which also drops its lock.
 fn make_room(log: &Path) -> io::Result<()> {
     let dir = log.parent().unwrap_or(log);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
@@ -358,7 +360,7 @@ fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
     Ok((start, bytes))
 }
 
-/// Without control characters, which would reach the operator's terminal.
+/// Splits output into lines, and replaces control characters to protect the operator's terminal.
 fn lines(output: &str) -> Vec<String> {
     let lines = output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
     lines.map(|line| line.replace(char::is_control, " ")).collect()

@@ -1,4 +1,4 @@
-//! Where calls wait for their turn: so many at once, and never twice the same step at once.
+//! The queue of node calls. It limits concurrency, and never runs the same step twice at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use tracing::Instrument as _;
 use super::flow::{Ended, perform};
 use crate::env::NodeEnv;
 
-/// Most calls that wait at one actor. The leader has one call at a time per job and locks keep most
-/// jobs apart, so a guest has one or two; a node has as many as jobs run at the same time. Lower
-/// refuses honest work, higher lets a broken leader fill memory.
+/// The most calls that may wait at one actor. The master sends one call at a time per job, and
+/// locks keep most jobs apart, so a guest has one or two, and a node has one per running job. Lower
+/// refuses valid calls; higher lets a faulty master exhaust memory.
 pub(crate) const CALLS_WAITING_MAX: usize = 256;
 
-/// What the sender of a call is told.
+/// The answer to a call.
 pub(crate) type Answer = Result<CallOutcome, Fault>;
 
 struct Waiting {
     message: CallNode,
     reply: Reply<Answer>,
     deadline: Instant,
-    /// Which command it is of.
+    /// The trace of the command that caused the call.
     trace: Option<TraceId>,
 }
 
@@ -36,17 +36,17 @@ pub(crate) struct CallCallQueue {
     at_once_max: usize,
     at_work: BTreeSet<StepId>,
     waiting: VecDeque<Waiting>,
-    /// Something else is at work that no call may meet.
+    /// Set while other work runs that no call may overlap with.
     held: bool,
 }
 
 impl CallCallQueue {
-    /// A queue for so many calls at once.
+    /// Creates a queue that runs a limited number of calls at once.
     pub(crate) fn new(at_once_max: usize) -> Self {
         Self { at_once_max, at_work: BTreeSet::new(), waiting: VecDeque::new(), held: false }
     }
 
-    /// The next call whose turn it is. The same step, sent again, waits for its first sending.
+    /// Takes the next call that may start. A resent step waits until its earlier call has ended.
     fn next(&mut self) -> Option<Waiting> {
         if self.held || self.at_work.len() >= self.at_once_max {
             return None;
@@ -60,18 +60,17 @@ impl CallCallQueue {
         next
     }
 
-    /// Whether this call is at work.
     pub(crate) fn is_at_work(&self, step: StepId) -> bool {
         self.at_work.contains(&step)
     }
 
-    /// Takes a call back whose turn has not come, with whoever waits for its end.
+    /// Removes a call that has not started yet, and returns its reply handle.
     pub(crate) fn withdraw(&mut self, step: StepId) -> Option<Reply<Answer>> {
         let idx = self.waiting.iter().position(|waiting| waiting.message.step == step)?;
         self.waiting.remove(idx).map(|waiting| waiting.reply)
     }
 
-    /// A call is no more at work. An idle queue holds no memory: every instance has one.
+    /// Marks a call as finished. An idle queue frees its memory, because every instance has one.
     fn leaves(&mut self, step: &StepId) {
         self.at_work.remove(step);
         if self.at_work.is_empty() {
@@ -82,31 +81,30 @@ impl CallCallQueue {
 
 /// An actor that node calls are sent to.
 pub(crate) trait CallActor: Actor {
-    /// Its queue.
     fn queue(&mut self) -> &mut CallCallQueue;
 
-    /// What it shares with the node.
+    /// The state that all actors of the node share.
     fn env(&self) -> &Arc<NodeEnv>;
 
-    /// What it is.
+    /// The target that calls to this actor must have.
     fn target(&self) -> CallTarget;
 
-    /// A call of it begins.
+    /// Called when a call starts.
     fn call_begins(&mut self, message: &CallNode) {
         let _ = message;
     }
 
-    /// A call of it is over. Runs before the answer is sent.
+    /// Called when a call has ended, before the answer is sent. `None` means an unknown outcome.
     fn call_ended(&mut self, message: &CallNode, answer: Option<&Answer>, ctx: &mut Context<Self>);
 
-    /// Nothing is at work now; what is no call may go before those that wait.
+    /// Called when no call is running, so that other work can go ahead of the waiting calls.
     fn is_free(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 }
 
-/// Takes a call that has arrived. A reply that is dropped tells the sender *outcome unknown*, and
-/// it sends the step again: right for what was not looked into at all, too.
+/// Queues an incoming call. Dropping the reply tells the caller *outcome unknown*, so it resends
+/// the step. That is also the right response to a call that was never started.
 pub(crate) fn take_call<A: CallActor>(
     actor: &mut A,
     message: CallNode,
@@ -137,7 +135,8 @@ pub(crate) fn take_call<A: CallActor>(
     start_calls(actor, ctx);
 }
 
-/// Begins no call from now on; `false` when one is at work, or they are held already.
+/// Stops starting calls. Returns `false`, and changes nothing, if a call is running, the queue is
+/// already paused, or the node is shutting down.
 pub(crate) fn hold_calls<A: CallActor>(actor: &mut A) -> bool {
     let is_free = !actor.env().is_closing();
     let queue = actor.queue();
@@ -146,7 +145,7 @@ pub(crate) fn hold_calls<A: CallActor>(actor: &mut A) -> bool {
     is_free
 }
 
-/// Begins them again, with those that have waited.
+/// Starts calls again, including those that have been waiting.
 pub(crate) fn release_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
     actor.queue().held = false;
     actor.is_free(ctx);
@@ -168,7 +167,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let env = Arc::clone(actor.env());
         let step = message.step;
         let call = message.call.wire_name();
-        // All that is logged on the way, down to the monitor of a guest, is known by it.
+        // The span identifies the call in all log lines, down to those of the guest's monitor.
         let span = tracing::info_span!("node_call", trace = trace.map(display), %step, call);
         let told_in = span.clone();
         let work = async move {

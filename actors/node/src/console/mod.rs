@@ -1,7 +1,8 @@
-//! The serial console of a guest as the instance actor offers it: output by offset, input in order.
+//! A guest's serial console, as the instance actor offers it: output is read by offset, and input
+//! is written in order.
 //!
-//! Owns the ring of output and the task that fills it. Deliberately absent: terminals, escape
-//! sequences, and who may look (the messages' access class says that).
+//! This module owns the output ring buffer and the task that fills it. It does not interpret escape
+//! sequences, and it leaves authorization to the access class of the messages.
 
 mod pump;
 mod ring;

@@ -1,4 +1,4 @@
-//! Between the hypervisor's console stream and those who read and write by message.
+//! Connects the hypervisor's console stream to clients that read and write through messages.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,21 +16,21 @@ use tokio::time::Instant;
 use super::ConsoleRing;
 use crate::faults::guest_fault;
 
-/// Most input in one message. A pasted screen fits; lower splits it, higher would let one message
-/// occupy a guest that reads a character at a time for minutes.
+/// The most input in one message; a pasted screen fits. Lower would split it. Higher would let one
+/// message occupy a guest that reads one character at a time for minutes.
 pub(crate) const INPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// Most messages of input that wait for a guest. Their senders wait too, so this is a number of
-/// people typing; lower would refuse them, higher would type what was meant for another prompt.
+/// The most input messages that may wait for a guest. Their senders wait too, so this is about how
+/// many people type at once. Lower would refuse them; higher would type into the wrong prompt.
 const INPUTS_WAITING_MAX: usize = 16;
 
-/// First and longest wait before a stream that ended is opened again: it ends with the guest, whose
-/// end is told a moment later, or when its process is being replaced. Lower knocks in vain, higher
-/// loses the first lines of a guest that comes back.
+/// The first and the longest delay before a closed stream is reopened. A stream closes when the
+/// guest exits, which is reported a moment later, or when its process is replaced. Lower retries in
+/// vain; higher loses the first lines of a restarted guest.
 const REOPEN_FIRST: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
-/// Between the output of two guests, so that an old panic is not taken for a new one.
+/// Separates the output of two guests, so that an old panic is not mistaken for a new one.
 const SEPARATOR: &[u8] = b"\r\n--- Gantry: the instance was started again ---\r\n";
 
 struct Input {
@@ -41,16 +41,16 @@ struct Input {
 #[derive(Debug, Default)]
 struct Output {
     ring: ConsoleRing,
-    /// The guest is gone. False before it has been looked for.
+    /// Whether the guest is gone. False until the guest has been looked up.
     closed: bool,
 }
 
-/// A console. Cheap to clone; outlives the guests that print to it.
+/// A guest's console. It is cheap to clone, and outlives the guests that print to it.
 #[derive(Clone)]
 pub(crate) struct Console {
     output: Arc<Mutex<Output>>,
     changed: watch::Sender<()>,
-    // Boxed, because a channel has room for 32 from the beginning, and every instance has one.
+    // Boxed, because a channel allocates 32 slots up front, and every instance has a console.
     input: mpsc::Sender<Box<Input>>,
     input_end: Arc<tokio::sync::Mutex<mpsc::Receiver<Box<Input>>>>,
 }
@@ -66,18 +66,18 @@ impl Console {
         }
     }
 
-    /// There is a guest.
+    /// Marks the guest as present.
     pub(crate) fn open(&self) {
         self.with(|output| output.closed = false);
     }
 
-    /// There is no guest: readers at the end learn so.
+    /// Marks the guest as gone, and tells the readers that wait at the end of the output.
     pub(crate) fn close(&self) {
         self.with(|output| output.closed = true);
         self.changed.send_replace(());
     }
 
-    /// Loads what a guest printed that ended before this console existed.
+    /// Loads the last output of a guest that exited before this console was created.
     pub(crate) async fn restore(&self, hypervisors: &HypervisorRegistry, instance: InstanceUuid) {
         let is_empty = || self.with(|output| output.ring.end() == 0);
         for hypervisor in hypervisors.iter() {
@@ -100,7 +100,7 @@ impl Console {
         self.with(|output| {
             let closed = output.closed;
             match output.ring.read(offset) {
-                // The ring gives all that it has.
+                // The chunk always reaches the end of the output.
                 Some(chunk) => Some(ConsoleChunk { closed, ..chunk }),
                 None if closed => {
                     let offset = output.ring.end();
@@ -111,12 +111,12 @@ impl Console {
         })
     }
 
-    /// What there is from `offset` on. Waits for it until `until`; then an empty piece.
+    /// Reads the output from `offset` on. Returns an empty chunk if there is none by `deadline`.
     pub(crate) async fn read(&self, offset: u64, until: Instant) -> ConsoleChunk {
         let mut changed = self.changed.subscribe();
         let look = async {
             loop {
-                // Marked as seen before looking, so that no change between the two is missed.
+                // Mark as seen before reading, so that a change in between is not missed.
                 changed.borrow_and_update();
                 if let Some(chunk) = self.look(offset) {
                     return chunk;
@@ -130,7 +130,7 @@ impl Console {
         tokio::time::timeout_at(until, look).await.unwrap_or_else(late)
     }
 
-    /// Writes to the guest; returns when the guest's console has taken it.
+    /// Writes to the guest, and returns when the guest's console has accepted the input.
     pub(crate) async fn write(&self, bytes: Vec<u8>, until: Instant) -> Result<(), Fault> {
         if self.with(|output| output.closed) {
             return Err(Fault::new(FaultCode::WrongState, "the instance is not running"));
@@ -150,7 +150,8 @@ impl Console {
         }
     }
 
-    /// Carries bytes both ways until `gone` changes, opening the stream again whenever it ends.
+    /// Forwards bytes in both directions until `gone` is set, and reopens the stream when it
+    /// closes.
     pub(crate) async fn pump(
         self,
         hypervisor: Arc<dyn Hypervisor>,
@@ -169,7 +170,7 @@ impl Console {
                         wait = REOPEN_FIRST;
                         self.carry(stream, &mut input, instance).await;
                     }
-                    // Input is dropped, which its sender learns.
+                    // Dropping the input notifies its sender.
                     Opened::HasNone => while input.recv().await.is_some() {},
                     Opened::NotNow => {}
                 }
@@ -215,16 +216,16 @@ impl Console {
     }
 }
 
-/// What came of opening a console.
+/// The result of opening a console.
 enum Opened {
     Stream(Box<dyn ConsoleStream>),
-    /// Not for as long as the guest lives.
+    /// The guest has no console, and will not get one while it runs.
     HasNone,
-    /// The guest is about to end, or its console cannot be opened at present.
+    /// The guest is about to exit, or its console cannot be opened right now.
     NotNow,
 }
 
-/// Boxed: what it takes to open one is not held while the stream is carried.
+/// Boxed, so that the memory for opening is not held while the stream is forwarded.
 fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Opened> {
     let opening = async move {
         match hypervisor.console(instance).await {
@@ -249,13 +250,13 @@ async fn carry_input(
         let Input { bytes, written } = *typed;
         writer.write_all(&bytes).await?;
         writer.flush().await?;
-        // The sender may have given up.
+        // The sender may have timed out.
         let _unwanted = written.send(());
     }
     Ok(())
 }
 
-/// Input typed to a guest that is not there is refused, not kept for the next one.
+/// Drops input for a guest that is gone, rather than keeping it for the next guest.
 fn refuse_waiting(input: &mut mpsc::Receiver<Box<Input>>) {
     while input.try_recv().is_ok() {}
 }
@@ -264,14 +265,14 @@ fn refuse_waiting(input: &mut mpsc::Receiver<Box<Input>>) {
 mod tests {
     use super::*;
 
-    /// The size of what an async function of four arguments makes.
+    /// The size of the future that an async function with four arguments returns.
     fn size_of_future<A, B, C, D, F>(_: fn(A, B, C, D) -> F) -> usize {
         size_of::<F>()
     }
 
     #[test]
     fn following_a_silent_guest_takes_little_memory() {
-        // Each guest of a node has one, for as long as it lives.
+        // Every guest of a node has one of these futures for as long as it runs.
         let size = size_of_future(Console::pump);
         assert!(size <= 768, "{size} bytes");
     }

@@ -1,12 +1,11 @@
-//! The last output of a console, addressed by offset.
+//! A ring buffer of console output, addressed by offset.
 
 use std::collections::VecDeque;
 
 use gantry_model::messages::ConsoleChunk;
 
-/// How much output of a guest is kept. A boot that ends in a panic prints less. Lower loses the
-/// beginning of such a boot for a reader that comes late; higher costs this much memory for each
-/// guest that prints.
+/// How much of a guest's output is kept. A boot that ends in a panic prints less. Lower loses the
+/// start of such a boot for a late reader; higher costs more memory for each guest that prints.
 pub const CONSOLE_RING_BYTES: usize = 64 * 1024;
 
 /// The last bytes of a console. Offsets count all bytes since the guest was adopted.
@@ -17,7 +16,7 @@ pub struct ConsoleRing {
 }
 
 impl ConsoleRing {
-    /// Nothing yet.
+    /// Creates an empty buffer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -35,7 +34,7 @@ impl ConsoleRing {
         self.end
     }
 
-    /// The guest has written.
+    /// Appends output, and drops the oldest bytes if the buffer is full.
     pub fn push(&mut self, bytes: &[u8]) {
         self.end += bytes.len() as u64;
         let kept = &bytes[bytes.len().saturating_sub(CONSOLE_RING_BYTES)..];
@@ -44,16 +43,16 @@ impl ConsoleRing {
         self.bytes.extend(kept);
     }
 
-    /// What is kept from `offset` on; `None` if nothing is there yet. Older bytes than are kept are
-    /// skipped. An offset beyond the end comes from a former run of the daemon, whose count was
-    /// another: then everything that is kept is given, at its offset.
+    /// Returns the output from `offset` on, or `None` if there is none yet. Bytes that were already
+    /// dropped are skipped. An offset past the end comes from an earlier run of the daemon, which
+    /// counted differently, so the whole buffer is returned, with its real offset.
     #[must_use]
     pub fn read(&self, offset: u64) -> Option<ConsoleChunk> {
         let from = if offset > self.end { self.start() } else { offset.max(self.start()) };
         if from == self.end && offset <= self.end {
             return None;
         }
-        // At most CONSOLE_RING_BYTES, therefore an index.
+        // At most `CONSOLE_RING_BYTES`, so the cast cannot truncate.
         let skip = (from - self.start()) as usize;
         let bytes = self.bytes.iter().skip(skip).copied().collect();
         Some(ConsoleChunk { offset: from, bytes, closed: false })

@@ -1,6 +1,6 @@
-//! Programs of operators that choose nodes, called iallocators (X150).
+//! Runs iallocators, the operator's programs that choose nodes.
 //!
-//! Deliberately absent: what they are asked and what their answer means, which is the master's.
+//! The master builds the request and interprets the answer.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ use tempfile::{Builder, NamedTempFile};
 
 use crate::env::{NodeEnv, pool_fault};
 
-/// Runs a program with its request in a file, which only it and its user can read, and gives back
-/// what it has written.
+/// Runs an iallocator and returns its output. The request is passed in a file that only the
+/// daemon's user can read.
 pub(super) async fn ask(
     env: &NodeEnv,
     name: &str,
@@ -35,10 +35,10 @@ pub(super) async fn ask(
     }
 }
 
-/// The path of a program.
+/// Finds an iallocator in the search path.
 ///
 /// # Errors
-/// When it is not there.
+/// `UnknownEntity` if there is no such iallocator.
 pub(super) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
     let scripts = Arc::clone(&env.scripts);
     let wanted = name.to_owned();
@@ -55,7 +55,7 @@ fn keep(request: &[u8]) -> io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// In Ganeti's words, with all that the program has said.
+/// Builds the fault with Ganeti's wording, including the program's output.
 fn failed(name: &str, error: &CommandError) -> Fault {
     let text = match error {
         CommandError::Failed { status, stdout_tail, stderr_tail, .. } => {

@@ -1,9 +1,9 @@
-//! The event feed to the leader: numbers what happens on this node and sees that the leader's
-//! picture becomes true, whatever is lost on the way.
+//! The event feed from a node to the master. It numbers the node's events, and makes the master's
+//! observed state converge even if reports are lost.
 //!
-//! [`FeedState`] is pure: it is told what happened and says what to send and when to look again.
-//! The node actor drives it. Deliberately absent: who the leader is (the path `/cluster` is routed
-//! to it) and what it does with the picture.
+//! [`FeedState`] does no I/O: it takes events, and returns what to send and when to wake it. The
+//! node actor drives it. The feed does not know which node is the master, because the path
+//! `/cluster` is routed there.
 
 mod state;
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! The machine of the feed.
+//! The feed's state machine.
 //!
 //! ```text
 //!            ack, nothing left                    event
 //!  Sending ─────────────────────▶ Idle ◀────┐ ───────────▶ Sending
 //!   │   ▲                                   │
-//!   │   └── ack, more to say                │ (never left without a reason)
-//!   │ failed, or an ack that moves nothing  │
+//!   │   └── ack, more to send               │ (left only on an event)
+//!   │ failed, or an ack without progress    │
 //!   ▼                                       │
 //!  Waiting ──────── time passed ────────────┘─▶ Sending
 //! ```
@@ -18,77 +18,77 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ReportAck;
 use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 
-/// Most events that wait for the leader. Beyond it they are dropped and a full report follows. A
-/// node with 1,000 guests that all start makes some 3,000. Lower sends full reports in ordinary
-/// storms; higher costs memory (about 300 bytes each) while there is no leader.
+/// The most events that may wait for the master. Beyond this they are dropped, and a full report is
+/// sent instead. Starting 1,000 guests makes about 3,000 events. Lower sends full reports during
+/// ordinary bursts; higher costs memory (about 300 bytes each) while there is no master.
 pub const QUEUE_EVENTS_MAX: usize = 4096;
 
-/// Most events in one report: some 150 KiB. Lower means more round trips after a storm; higher
-/// makes the leader's actor work longer in one turn.
+/// The most events in one report, about 150 KiB. Lower means more round trips after a burst; higher
+/// makes the master's actor spend longer on one message.
 pub const BATCH_EVENTS_MAX: usize = 512;
 
-/// First wait after a report failed. A change of leader takes about a second; lower would knock ten
-/// times in it, higher leaves the new leader without a picture that long.
+/// The first delay after a failed report. A leader election takes about a second. Lower retries
+/// many times during it; higher leaves the new master without observed state for longer.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 
-/// Longest wait between attempts. Lower makes every node of a cluster without a quorum busy; higher
-/// keeps the picture old after the quorum is back.
+/// The longest delay between attempts. Lower keeps every node busy while there is no quorum; higher
+/// leaves the observed state stale for longer after the quorum is back.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// How long to be silent when the leader says that this node is not in the cluster. It may be added
-/// again at any time; lower only asks more often, higher delays its first report then.
+/// How long to wait after the master answers that this node is not in the cluster. The node may be
+/// added again at any time. Lower only retries more often; higher delays its first report.
 pub const MEMBER_RETRY: Duration = Duration::from_secs(30);
 
-/// What the feed is told.
+/// An input of the feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FeedEvent {
     /// The node's resources were measured.
     Info(NodeInfo),
-    /// A guest was looked at.
+    /// A guest was queried.
     Guest(GuestReport),
-    /// A guest is gone; the signal that ended it, if that is known.
+    /// A guest is gone, with the signal that killed it if that is known.
     Gone(InstanceUuid, Option<i32>),
-    /// A guest could not be found out: it stays as it was last seen.
+    /// A guest's state could not be read. The guest keeps its last known state.
     Unreadable(UnreadableGuest),
-    /// All guests were listed. One that could not be found out stays as it was last seen.
+    /// All guests were listed. An unreadable guest keeps its last known state.
     Listed {
         guests: Vec<GuestReport>,
-        /// Those that could not.
+        /// The guests whose state could not be read.
         unreadable: Vec<UnreadableGuest>,
     },
-    /// A connection was made over which the leader may be.
+    /// A new connection was established, which may lead to the master.
     Reconnected,
     /// Another node has become the master. The old one may never answer the report in flight.
     NewMaster,
-    /// The leader answered this attempt.
+    /// The master answered an attempt.
     Answered {
         /// Number from [`FeedEffect::Send`].
         attempt: u64,
-        /// What it wants next.
+        /// What the master wants next.
         ack: ReportAck,
     },
-    /// This attempt was refused, or nobody knows whether it arrived.
+    /// An attempt was refused, or its outcome is unknown.
     Failed {
         /// Number from [`FeedEffect::Send`].
         attempt: u64,
     },
-    /// The time of [`FeedEffect::Wake`] has passed.
+    /// The timer of a [`FeedEffect::Wake`] has fired.
     Woke { timer: u64 },
 }
 
-/// What the feed wants done.
+/// An action that the feed asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FeedEffect {
-    /// Send this to the leader and tell what came of it.
+    /// Send these events to the master, and pass the result back to the feed.
     Send {
         attempt: u64,
         /// Number of the first event.
         first: u64,
         events: Vec<ReportEvent>,
     },
-    /// Say so when this time has passed.
+    /// Pass [`FeedEvent::Woke`] to the feed after a delay.
     Wake {
-        /// Names this wait; one that is over by then is ignored.
+        /// Identifies the timer. The feed ignores a timer that is obsolete when it fires.
         timer: u64,
         after: Duration,
     },
@@ -97,11 +97,11 @@ pub enum FeedEffect {
 /// What the feed is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Everything is said.
+    /// There is nothing to send.
     Idle,
-    /// One report is out.
+    /// One report is in flight.
     Sending { attempt: u64, first: u64, begins_full: bool },
-    /// Nothing is sent until a timer.
+    /// Nothing is sent until the timer fires.
     Waiting { timer: u64 },
 }
 
@@ -111,10 +111,10 @@ pub struct FeedState {
     info: NodeInfo,
     guests: BTreeMap<InstanceUuid, Arc<GuestReport>>,
     unreadable: BTreeMap<InstanceUuid, UnreadableGuest>,
-    /// Events that the leader has not confirmed, the last with number `next - 1`.
+    /// Events that the master has not acknowledged. The last one has the number `next - 1`.
     queue: VecDeque<ReportEvent>,
     next: u64,
-    /// Events below were sent at least once and must stay what they are.
+    /// Events with a lower number were sent at least once, and must not change.
     sent_below: u64,
     full_wanted: bool,
     failures: u32,
@@ -124,9 +124,9 @@ pub struct FeedState {
 }
 
 impl FeedState {
-    /// A feed that knows the node and has told nobody. Its first event has the number `first`: 0 in
-    /// a new run of the daemon, [`FeedState::next`] of the former feed in the same run. An event
-    /// that is still on its way must never share its number with another.
+    /// Creates a feed that has not reported yet. Its first event has the number `first`: 0 in a new
+    /// run of the daemon, or [`FeedState::next`] of the previous feed in the same run. An event
+    /// that is still in flight must never share its number with another event.
     #[must_use]
     pub fn new(
         info: NodeInfo,
@@ -150,7 +150,7 @@ impl FeedState {
         }
     }
 
-    /// Takes what happened; says what to do. The first call may be with anything.
+    /// Handles an event, and returns the effects to perform. Any event may be the first.
     pub fn step(&mut self, event: FeedEvent) -> Vec<FeedEffect> {
         match event {
             FeedEvent::Info(info) => self.measured(info),
@@ -185,7 +185,7 @@ impl FeedState {
         self.guests.values().map(AsRef::as_ref)
     }
 
-    /// The same, for a task that outlives the next event.
+    /// Like [`Self::guests`], for a task that outlives the next event.
     #[must_use]
     pub fn shared_guests(&self) -> Arc<[Arc<GuestReport>]> {
         self.guests.values().cloned().collect()
@@ -197,7 +197,7 @@ impl FeedState {
         self.guests.get(&instance).map(AsRef::as_ref)
     }
 
-    /// The guests that could not be found out when that was last tried.
+    /// The guests whose state could not be read at the last try.
     #[must_use]
     pub fn unreadable(&self) -> &BTreeMap<InstanceUuid, UnreadableGuest> {
         &self.unreadable
@@ -209,7 +209,7 @@ impl FeedState {
         self.next
     }
 
-    /// Resources, as last measured.
+    /// The node's resources, as last measured.
     #[must_use]
     pub fn info(&self) -> &NodeInfo {
         &self.info
@@ -217,7 +217,7 @@ impl FeedState {
 
     fn measured(&mut self, info: NodeInfo) {
         self.info = info.clone();
-        // One that nobody has seen yet is replaced: without a leader they would fill the queue.
+        // Replace an unsent measurement. Without a master, measurements would fill the queue.
         let first = self.next - self.queue.len() as u64;
         let n_sent = self.sent_below.saturating_sub(first) as usize;
         let unseen = self.queue.iter_mut().skip(n_sent);
@@ -241,7 +241,7 @@ impl FeedState {
         }
     }
 
-    /// Rare: a full report says it.
+    /// This is rare, so it has no event of its own and triggers a full report.
     fn not_found_out(&mut self, guest: UnreadableGuest) {
         let instance = guest.instance;
         if self.unreadable.insert(instance, guest.clone()).as_ref() != Some(&guest) {
@@ -272,7 +272,8 @@ impl FeedState {
         }
     }
 
-    /// A leader beyond a new connection may know nothing of us, or a wait may have been in vain.
+    /// Sends a full report without further backoff, because the master behind a new connection may
+    /// know nothing about this node.
     fn reconnected(&mut self) {
         self.full_wanted = true;
         self.failures = 0;
@@ -282,7 +283,7 @@ impl FeedState {
     }
 
     fn enqueue(&mut self, event: ReportEvent) {
-        // A full report that is to come says it all.
+        // The pending full report will include this change.
         if self.full_wanted {
             return;
         }
@@ -313,7 +314,7 @@ impl FeedState {
                 self.phase = Phase::Idle;
                 self.pump()
             }
-            // It has what we never said, or wants what we no longer have.
+            // The master claims events that were never sent, or wants events that were dropped.
             ReportAck::Next(_) | ReportAck::Full => {
                 self.full_wanted = true;
                 if begins_full {
@@ -350,7 +351,7 @@ impl FeedState {
         vec![FeedEffect::Wake { timer: self.timers, after }]
     }
 
-    /// Sends if there is something to say and nothing is on its way.
+    /// Sends a report if there are events and no report is in flight.
     fn pump(&mut self) -> Vec<FeedEffect> {
         if self.phase != Phase::Idle {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Every event in every phase, and the picture of a leader behind a bad network.
+//! Tests of the feed: each event in each phase, and convergence over an unreliable network.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,7 +71,7 @@ fn next(attempt: u64, next: u64) -> FeedEvent {
     FeedEvent::Answered { attempt, ack: ReportAck::Next(next) }
 }
 
-/// A feed whose first full report was confirmed.
+/// A feed whose first full report was acknowledged.
 fn confirmed() -> FeedState {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Reconnected);
@@ -277,7 +277,7 @@ fn a_storm_goes_out_in_batches() {
     assert_eq!(sent(&effects).2.len(), 5);
 }
 
-/// A leader as the cluster actor is one: applies in order, never twice, and asks for what it lacks.
+/// A model of the cluster actor. It applies events in order, once each, and asks for missing ones.
 #[derive(Debug, Default)]
 struct Leader {
     picture: Option<(NodeInfo, BTreeMap<InstanceUuid, GuestReport>)>,
@@ -313,23 +313,23 @@ impl Leader {
     }
 }
 
-/// Something that happens to the node, the network or the leader.
+/// An event of the node, the network or the leader.
 #[derive(Clone, Debug)]
 enum Happening {
     Feed(FeedEvent),
-    /// The n-th report on the way arrives.
+    /// The n-th report in flight arrives.
     Deliver(usize),
-    /// The n-th report on the way never arrives.
+    /// The n-th report in flight is lost.
     LoseReport(usize),
-    /// The n-th answer on the way arrives.
+    /// The n-th answer in flight arrives.
     Answer(usize),
-    /// The sender of the n-th report gives up; what is on the way may still arrive.
+    /// The current attempt times out. Messages in flight may still arrive.
     GiveUp,
-    /// A timer.
+    /// The current timer fires.
     Wake,
-    /// Another leader, without a picture.
+    /// A new leader takes over, without observed state.
     NewLeader,
-    /// The node's actor fails and is made again: what it sent may still arrive, its answers do not.
+    /// The node's actor restarts. Its earlier reports may still arrive, but their answers are lost.
     Restart,
 }
 
@@ -344,7 +344,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         }),
         (0_u8..4).prop_map(|n| Happening::Feed(FeedEvent::Gone(instance(n), None))),
         proptest::collection::btree_set(0_u8..4, 0..4).prop_map(|set| {
-            // Some can be read, some cannot, and of one of these it is known what it was.
+            // Guests 0 and 1 are readable, 2 is not, and 3 is unreadable but has a known state.
             let guests = set.iter().filter(|n| **n != 2).map(|n| guest(*n, 0)).collect();
             let hidden = set.iter().filter(|n| **n > 1).map(|n| unreadable(*n)).collect();
             Happening::Feed(listed(guests, hidden))
@@ -363,13 +363,13 @@ fn happening() -> impl Strategy<Value = Happening> {
     ]
 }
 
-/// The feed, a network that loses, delays and reorders both ways, and a leader.
+/// The feed, a leader, and a network that loses, delays and reorders messages in both directions.
 struct World {
     feed: FeedState,
     leader: Leader,
-    /// Which run of the actor.
+    /// Counts the restarts of the actor.
     run: u64,
-    /// Of which run, which attempt, first number, events.
+    /// The reports in flight: run, attempt, number of the first event, and events.
     reports: Vec<(u64, u64, u64, Vec<ReportEvent>)>,
     answers: Vec<(u64, ReportAck)>,
     attempt: u64,
@@ -441,7 +441,7 @@ impl World {
         }
     }
 
-    /// The network heals: what is on the way arrives or is given up, in bounded time.
+    /// Heals the network: within a bounded time, every message in flight arrives or times out.
     fn settle(&mut self) {
         self.feed(FeedEvent::Info(info(42)));
         for _ in 0..100 {

@@ -51,7 +51,8 @@ async fn list(
     groups.volumes().await
 }
 
-/// The paths of guests' disks. One example stands for all of DRBD, and one for all of RBD.
+/// The paths of the guests' disks. One example path stands for all DRBD and one for all RBD
+/// devices.
 fn guest_devices(checkup: &Checkup) -> Vec<String> {
     let path = |disk: &Volume| match &disk.location {
         DiskLocation::Drbd { .. } => Some("/dev/drbd0".to_owned()),
@@ -62,7 +63,8 @@ fn guest_devices(checkup: &Checkup) -> Vec<String> {
     checkup.disks.iter().filter_map(path).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Gantry's own commands have a filter, but udev activates whatever group it finds.
+/// Warns if LVM scans guests' disks. Gantry's own commands filter them out, but udev activates any
+/// volume group that it finds.
 fn missing_filter(scanned: &[String]) -> Option<Problem> {
     let text = format!("LVM scans the disks of guests, such as {}", scanned.first()?);
     let rule = |path: &String| match path.as_str() {
@@ -119,7 +121,7 @@ mod tests {
 
     const DISK: DiskUuid = DiskUuid(Uuid::nil());
 
-    /// For a node that should have `vg/data` with 8 MiB.
+    /// Examines these volumes on a node that should have `vg/data` with 8 MiB.
     fn found_among(volumes: &[(&str, &str, u64)]) -> Examination {
         let disk = Volume {
             uuid: DISK,

@@ -1,6 +1,6 @@
-//! A node's part of `gnt-cluster verify` (row V52).
+//! The node's part of `gnt-cluster verify`.
 //!
-//! It only looks. Whatever needs the configuration or another node is the master's to decide.
+//! The checks change nothing. The master decides whatever needs the configuration or another node.
 
 mod lvm;
 pub(crate) mod neighbors;
@@ -20,15 +20,15 @@ use gantry_wire::ErrorChain;
 
 use crate::env::NodeEnv;
 
-/// Disks that are looked for at the same time. Lower takes too long with Ceph, which needs a
-/// program for each; higher takes the threads that jobs need.
+/// How many disks are checked at once. Lower takes too long with Ceph, which runs a program for
+/// each disk; higher uses up the threads that jobs need.
 const DISKS_AT_ONCE: usize = 4;
 
-/// How long the storage may take; the master waits a little longer.
+/// How long the storage checks may take. The master waits a little longer.
 const STORAGE_TIME: Duration = CHECKUP_TIME.saturating_sub(Duration::from_secs(10));
 
-/// Looks at the storage, one checkup at a time. A look at a hung mount never ends and keeps its
-/// thread, so it keeps its turn too: otherwise each checkup would take another thread.
+/// Checks the storage, one health check at a time. A check of a hung mount never ends and blocks
+/// its thread, so it keeps the lock too. Otherwise every health check would block another thread.
 async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
     let own_env = Arc::clone(env);
     let asked = checkup.clone();
@@ -150,7 +150,8 @@ async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
 
 async fn other_disks(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
     let mut looks = Vec::new();
-    // Its disks would count as lost, and the advice for that is to replace them by empty ones.
+    // If the shared directory is not mounted, its disks must not count as lost, because the advice
+    // for lost disks is to replace them with empty ones.
     let is_unmounted = |it: &Problem| it.code == Code::NodeSharedFileStoragePathUnusable;
     let is_unmounted = found.problems.iter().any(is_unmounted);
     for disk in checkup.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {

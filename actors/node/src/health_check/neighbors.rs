@@ -1,4 +1,4 @@
-//! Whether this node can connect to others, as it must to copy a disk or migrate a guest.
+//! Checks that this node can connect to other nodes, as it must to copy a disk or migrate a guest.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use gantry_wire::Access;
 use crate::bulk::connect;
 use crate::env::NodeEnv;
 
-/// Lower reports a node that is only busy; higher makes `verify` stop waiting for this node.
+/// Lower reports a node that is merely busy; higher makes `verify` stop waiting for this node.
 const CONNECT_TIME: Duration = Duration::from_millis(2_500);
 
-/// A transfer without data. Any answer to it proves that both directions work.
+/// A bulk stream without data. Any answer proves that both directions work.
 pub(crate) struct Probe;
 
 impl BulkKind for Probe {

@@ -1,7 +1,7 @@
-//! A node's part of the test whether locks in the shared directory are seen by other nodes.
+//! The node's part of the test that file locks in the shared directory are visible to other nodes.
 //!
-//! Each node locks a byte of its own for a while, and then looks for the locks of others. Of two
-//! nodes that do this at about the same time, the later one must see the earlier one.
+//! Each node locks its own byte for a while, and then looks for the other nodes' locks. If two
+//! nodes do this at about the same time, the later one must see the earlier one's lock.
 
 use std::fs::File;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examin
     };
     let own = LockTest::byte_of(env.node);
     let test = move |path: &Path| {
-        // For writing, as QEMU does. NFS 4 delegates a file to readers, whose locks then stay
+        // Open for writing, as QEMU does. NFS 4 delegates a file to readers, whose locks then stay
         // local.
         let file = File::options().read(true).write(true).open(path)?;
         file_locks::share_byte(&file, own)?;
@@ -41,7 +41,7 @@ pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examin
             found.lock_test = Some(LockTest { time: env.now(), seen });
             tokio::spawn(async move {
                 tokio::time::sleep(LockTest::HELD_FOR).await;
-                // Closing it asks the file server.
+                // Closing the file blocks on the file server.
                 tokio::task::spawn_blocking(move || drop(file));
             });
         }

@@ -1,4 +1,4 @@
-//! Why the journal refuses or fails.
+//! Errors of the intent journal.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,94 +8,91 @@ use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch};
 use gantry_model::jobs::steps::StepId;
 use gantry_wire::CodecError;
 
-/// Why the journal refuses or fails. Cloned to every writer of a flush that failed.
+/// Why the journal refused or failed a request. Every writer of a failed flush gets a clone.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum JournalError {
-    /// A newer leader has been here.
+    /// This node has seen a newer master term.
     #[error("reign {given} is over, this node has seen reign {seen}")]
     StaleReign {
-        /// The reign of the sender.
+        /// The sender's term.
         given: ReignId,
-        /// The highest seen.
+        /// The highest term seen.
         seen: ReignId,
     },
-    /// A newer actor of the job has been here.
+    /// This node has seen a newer attempt of the job.
     #[error("attempt {given} of job {job} is over, this node has seen attempt {seen}")]
     StaleAttempt {
         job: JobId,
-        /// The attempt of the sender.
+        /// The sender's attempt.
         given: JobAttempt,
-        /// The highest seen.
+        /// The highest attempt seen.
         seen: JobAttempt,
     },
-    /// The job has ended and is forgotten here.
+    /// The job has ended, and its records were pruned.
     #[error("job {job} is settled, like all jobs before job {below}")]
     Settled {
         job: JobId,
-        /// The first that is not settled.
+        /// The first job that is not settled.
         below: JobId,
     },
-    /// A newer start of the instance has been here.
+    /// This node has seen a newer start of the instance.
     #[error(
         "the start in epoch {given} of instance {instance} is outdated: epoch {seen} has begun \
          here"
     )]
     StaleEpoch {
         instance: InstanceUuid,
-        /// The start that was asked for.
+        /// The requested epoch.
         given: RunEpoch,
-        /// The highest seen.
+        /// The highest epoch seen.
         seen: RunEpoch,
     },
-    /// A step id that names another call.
+    /// The step ID already belongs to a different call.
     #[error("step {step} is {known}, not {given}")]
     OtherCall {
         step: StepId,
-        /// The call that it names.
+        /// The recorded call.
         known: String,
         /// The call that was sent.
         given: String,
     },
-    /// A result without an intent.
+    /// A result arrived for a step that has no intent.
     #[error("step {step} was never begun here")]
     NotBegun { step: StepId },
-    /// Two results of one step.
+    /// The step already has a different result.
     #[error("step {step} has already ended with a different result")]
     OtherResult { step: StepId },
     /// The file was written by another version.
     #[error("journal {path} has format {found}, this version reads format {supported}")]
     Format {
         path: PathBuf,
-        /// Its format; 0 if it says none.
+        /// The file's format; 0 if it has none.
         found: u64,
         supported: u64,
     },
-    /// A record that cannot be read.
+    /// The record of a step cannot be decoded.
     #[error("{table} of step {step} in the journal is damaged")]
     Damaged {
         table: &'static str,
         step: StepId,
-        /// What is wrong with it.
         #[source]
         source: Arc<CodecError>,
     },
-    /// What is kept beside the steps cannot be read.
+    /// A record that does not belong to a step cannot be decoded.
     #[error("{what} in the journal is damaged")]
     LocalDamaged {
         what: String,
-        /// What is wrong with it.
         #[source]
         source: Arc<CodecError>,
     },
-    /// A value that cannot be recorded.
+    /// A value cannot be encoded.
     #[error("could not encode the {what}")]
     Encode {
         what: &'static str,
-        /// Why not.
         #[source]
         source: Arc<CodecError>,
     },
-    /// Another writer of the same flush panicked; nothing of it was committed.
+    /// Another writer of the same flush panicked, and nothing was committed.
     #[error("the flush was abandoned")]
     Lost,
     /// The file cannot be used.
@@ -103,14 +100,13 @@ pub enum JournalError {
     Disk {
         attempt: &'static str,
         path: PathBuf,
-        /// What the database said.
         #[source]
         source: Arc<redb::Error>,
     },
 }
 
 impl JournalError {
-    /// Whether the file is none that a journal could be read from, now or later.
+    /// Whether the file is corrupt, so that retrying cannot help.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         let Self::Disk { source, .. } = self else { return false };
@@ -126,7 +122,7 @@ impl JournalError {
 }
 
 impl JournalError {
-    /// What kind of failure it is for others.
+    /// The fault code that the caller gets.
     #[must_use]
     pub fn code(&self) -> FaultCode {
         match self {
@@ -146,8 +142,8 @@ impl JournalError {
         }
     }
 
-    /// The fault that is answered when it stopped `attempted`. What the disk refused may be tried
-    /// again: space may come back.
+    /// Converts the error to a fault, with `attempted` as context. Disk errors are retryable,
+    /// because space may become free.
     #[must_use]
     pub fn fault(&self, attempted: &str) -> Fault {
         let fault = Fault::from_error(self.code(), attempted, self);

@@ -1,8 +1,8 @@
-//! Several writers, one flush.
+//! Group commit: several writers share one flush.
 //!
-//! Whoever gets the disk takes everything that waits, runs it in one transaction and commits
-//! once; the others find their work done when their turn comes. No thread of its own, so that a
-//! simulation runs it inline.
+//! The writer that gets the database lock runs all waiting work in one transaction and commits
+//! once. The other writers find their work done when they get the lock. There is no background
+//! thread, so a simulation can run this inline.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,24 +14,24 @@ use super::open::{Medium, begin_write};
 use super::rules::Stop;
 use super::tables::Tables;
 
-/// Most writers in one flush. A batch is one allocation of pages and one fsync; lower means more
-/// flushes under load, higher means that the first of a batch waits longer for the last.
+/// The most writers in one flush. A batch costs one page allocation and one fsync. Lower means more
+/// flushes under load; higher makes the first writer of a batch wait longer for the last.
 const BATCH_MAX: usize = 256;
 
-/// One piece of work, run in a transaction; it keeps its own value until the commit is known.
+/// One writer's part of a transaction. It stores its own result until the commit has ended.
 type Work = Box<dyn FnOnce(&mut Tables<'_>) -> Result<(), redb::Error> + Send>;
 
 struct Ticket {
     work: Mutex<Option<Work>>,
-    /// Whether the flush that did the work is durable.
+    /// The result of the flush that included the work, once it has ended.
     settled: Mutex<Option<Result<(), JournalError>>>,
 }
 
-/// The database behind a lock that batches.
+/// The database, behind a lock that batches writers.
 pub(super) struct GroupCommit {
     medium: Medium,
     waiting: Mutex<Vec<Arc<Ticket>>>,
-    /// `None` after the disk failed: redb wants to be opened again then.
+    /// `None` after a disk error, because redb must then be reopened.
     disk: Mutex<Option<Database>>,
     flushes: AtomicU64,
 }
@@ -61,8 +61,8 @@ impl GroupCommit {
         self.flushes.load(Ordering::Relaxed)
     }
 
-    /// Runs `rule` in a transaction and returns when that is durable. What it refused has changed
-    /// nothing; when this fails with the disk, nobody knows whether it is there.
+    /// Runs `rule` in a transaction, and returns once that is durable. A refusal changes nothing.
+    /// After a disk error, it is unknown whether the change was stored.
     pub(super) fn submit<T: Send + 'static>(
         &self,
         rule: impl FnOnce(&mut Tables<'_>) -> Result<T, Stop> + Send + 'static,
@@ -95,7 +95,7 @@ impl GroupCommit {
         outcome.expect("work that was flushed has left its value")
     }
 
-    /// Does what waits, in the order in which it came.
+    /// Commits a batch of waiting work, in order of arrival.
     fn flush(&self, disk: &mut Option<Database>) {
         let batch: Vec<_> = {
             let mut waiting = lock(&self.waiting);

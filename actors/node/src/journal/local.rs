@@ -1,8 +1,8 @@
-//! What the journal keeps for the time without a master: how each guest was started last, and what
-//! was done here past the master.
+//! Journal records for local overrides: each guest's last start, and the actions that were taken
+//! on this node without the master.
 //!
-//! Used by the break-glass actor (`actors/local`). An act is on disk before it is done, as an
-//! intent is; the master hears of it when there is one.
+//! `actors/local` uses them. Like an intent, an action is on disk before it is executed. The master
+//! learns about it once there is a master again.
 
 use std::sync::Arc;
 
@@ -22,17 +22,17 @@ use super::rules::Stop;
 use super::tables::{META_REIGN, Tables, encode};
 use super::{Journal, JournalError};
 
-/// The last start of an instance that was begun here.
+/// The last start of an instance on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastStart {
     pub spec: GuestSpec,
-    /// When it was begun.
+    /// When the start began.
     pub at: Timestamp,
     /// Whether a disk has new space that the master may still wipe. A new guest would see it.
     pub is_growing: bool,
-    /// Whether the configuration may name copies of its disks already.
+    /// Whether the configuration may already name copies of the guest's disks.
     pub is_switching: bool,
-    /// Disks that the guest was asked to release. They count until they are removed.
+    /// Disks that the guest was asked to release. They stay in `spec` until they are removed.
     pub unplugged: Vec<DiskUuid>,
 }
 
@@ -40,7 +40,7 @@ impl Journal {
     /// The last start of each instance that has not left this node.
     ///
     /// # Errors
-    /// When the disk fails or a record is damaged.
+    /// `LocalDamaged` if a record cannot be decoded, or `Disk`.
     pub fn last_starts(&self) -> Result<Vec<LastStart>, JournalError> {
         self.disk.submit(last_starts)
     }
@@ -48,7 +48,7 @@ impl Journal {
     /// The last start of one instance.
     ///
     /// # Errors
-    /// The same.
+    /// `LocalDamaged` if the record cannot be decoded, or `Disk`.
     pub fn last_start(&self, instance: InstanceUuid) -> Result<Option<LastStart>, JournalError> {
         self.disk.submit(move |tables| {
             let found = tables.starts.get(instance.0.as_u128())?;
@@ -57,12 +57,12 @@ impl Journal {
         })
     }
 
-    /// Forgets the starts of instances that are at home elsewhere, as a master of this reign says;
-    /// not one that was begun since.
+    /// Forgets the starts of instances that, according to the master of `term`, now belong to
+    /// another node. A start with a different epoch is kept.
     ///
     /// # Errors
-    /// When a higher reign was seen: that master may not know what is at home here. When the disk
-    /// fails.
+    /// [`JournalError::StaleReign`] if a higher term was seen, because that master may not know
+    /// which instances belong here; or `Disk`.
     pub fn forget_starts(
         &self,
         reign: ReignId,
@@ -85,10 +85,10 @@ impl Journal {
         })
     }
 
-    /// Records that something is about to be done past the master; gives it its number.
+    /// Records a local action before it is executed, and returns its number.
     ///
     /// # Errors
-    /// When the disk fails: then it must not be done.
+    /// `Disk`, in which case the action must not be executed.
     pub fn begin_local(&self, act: &LocalAct) -> Result<u64, JournalError> {
         let act = act.clone();
         self.disk.submit(move |tables| {
@@ -105,25 +105,25 @@ impl Journal {
         })
     }
 
-    /// Records how it ended.
+    /// Records how a local action ended.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// `LocalDamaged` if its record cannot be decoded, or `Disk`.
     pub fn end_local(&self, number: u64, end: LocalActEnd) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
             let known = tables.local_acts.get(number)?.map(|bytes| act_of(number, bytes.value()));
             match known.transpose()? {
                 Some(act) => put_act(tables, &LocalAct { end, ..act }),
-                // A hundred others were done since.
+                // Newer actions have displaced the record.
                 None => Ok(()),
             }
         })
     }
 
-    /// What was done here past the master, oldest first.
+    /// The recorded local actions, oldest first.
     ///
     /// # Errors
-    /// When the disk fails or a record is damaged.
+    /// `LocalDamaged` if a record cannot be decoded, or `Disk`.
     pub fn local_acts(&self) -> Result<Vec<LocalAct>, JournalError> {
         self.disk.submit(|tables| {
             let mut acts = Vec::new();
@@ -146,7 +146,7 @@ fn last_starts(tables: &mut Tables<'_>) -> Result<Vec<LastStart>, Stop> {
     Ok(starts)
 }
 
-/// Keeps a start of which the epoch has just been claimed.
+/// Records a start whose epoch has just been claimed.
 pub(super) fn keep_start(
     tables: &mut Tables<'_>,
     spec: &GuestSpec,
@@ -171,7 +171,7 @@ fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The last start is made once more: it counts from now.
+/// Updates the time of the last start when that start is repeated.
 fn begin_again(tables: &mut Tables<'_>, instance: InstanceUuid, at: Timestamp) -> Result<(), Stop> {
     let known = tables.starts.get(instance.0.as_u128())?;
     let known = known.map(|bytes| start_of(instance, bytes.value())).transpose()?;
@@ -181,7 +181,7 @@ fn begin_again(tables: &mut Tables<'_>, instance: InstanceUuid, at: Timestamp) -
     }
 }
 
-/// The last start follows what happens to the guest's devices, together with the intent.
+/// Applies a call's device changes to the last start, in the same transaction as the intent.
 pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result<(), Stop> {
     let instance = match call {
         NodeCall::DiskRemove(call) => call.disk.instance,
@@ -210,10 +210,11 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
 }
 
 impl LastStart {
-    /// `None` if the guest cannot be started as it was: it loses a disk that it has not released.
+    /// Applies a call. Returns `None` if the guest can no longer be started as recorded, for
+    /// example because it loses a disk that it has not released.
     fn after(mut self, call: &NodeCall) -> Option<Self> {
         match call {
-            // A copy that was abandoned, or a disk that a copy has replaced.
+            // This removes an abandoned copy, or a disk that a copy has replaced.
             NodeCall::DiskRemove(call) if self.has_only_others(call.disk.uuid) => {}
             NodeCall::InstanceCopyDisks(call) => self.copy(call),
             NodeCall::NodeBackup(NodeBackup { action: BackupAction::Live(live), .. }) => {
@@ -230,7 +231,7 @@ impl LastStart {
                 self.unplugged.remove(at);
                 self.spec.disks.retain(|disk| disk.uuid != call.disk.uuid);
             }
-            // Only the log knows whether the restore has finished.
+            // Only the Raft log records whether the restore has finished.
             NodeCall::NodeBackup(NodeBackup { action: BackupAction::Restore { .. }, .. }) => {
                 return None;
             }
@@ -241,7 +242,7 @@ impl LastStart {
             _ => {}
         }
         (0..).zip(&mut self.spec.disks).for_each(|(index, disk)| disk.index = index);
-        // A guest that boots has its devices in their order.
+        // A freshly booted guest has its devices in list order.
         self.spec.places.clear();
         Some(self)
     }

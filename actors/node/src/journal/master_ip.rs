@@ -1,5 +1,7 @@
-//! The note that this machine has the address of the master: written before the address is put up,
-//! removed after it was taken down. What a crash leaves is found by the next run.
+//! The journal's record that this machine may have the master IP.
+//!
+//! The record is written before the address is added and deleted after the address is removed, so
+//! the next run of the daemon finds an address that a crash left behind.
 
 use gantry_model::config::MasterIp;
 use redb::ReadableTable;
@@ -8,14 +10,14 @@ use super::local::read;
 use super::tables::encode;
 use super::{Journal, JournalError};
 
-/// Its only key.
+/// The only key of the table.
 const MASTER_IP: &str = "master-ip";
 
 impl Journal {
-    /// The address that may be up here.
+    /// The master IP that may be configured on this machine.
     ///
     /// # Errors
-    /// When the disk fails or the note is damaged.
+    /// `LocalDamaged` if the record cannot be decoded, or `Disk`.
     pub fn master_ip(&self) -> Result<Option<MasterIp>, JournalError> {
         self.disk.submit(|tables| {
             let found = tables.addresses.get(MASTER_IP)?;
@@ -24,10 +26,10 @@ impl Journal {
         })
     }
 
-    /// Notes that an address may be up here from now on, or that none is.
+    /// Records that an address may be configured from now on, or that none is.
     ///
     /// # Errors
-    /// When the disk fails: then it must not be put up.
+    /// `Encode` or `Disk`, in which case the address must not be added.
     pub fn note_master_ip(&self, address: Option<&MasterIp>) -> Result<(), JournalError> {
         let noted = address.map(|address| encode("address of the master", address)).transpose()?;
         self.disk.submit(move |tables| {

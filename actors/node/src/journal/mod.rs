@@ -1,17 +1,17 @@
-//! The intent journal of a node: what it was told to do, and how that ended.
+//! A node's intent journal: the calls that the node has accepted, and their results.
 //!
-//! It owns one file, `<state-dir>/agent.redb`, and the rules that make an effect happen once:
+//! It owns one file, `<state-dir>/agent.redb`, and the rules that make each effect happen once:
 //!
-//! - An intent is on disk before its effect begins, a result before it is answered.
-//! - The highest reign, the highest attempt of each job and the highest epoch of each instance are
-//!   on disk before anything is done under them; what is older is refused.
-//! - A step id names one call for ever. A settled job never begins anything again.
+//! - An intent is on disk before its effect begins, and a result before it is sent.
+//! - The highest master term, each job's highest attempt and each instance's highest epoch are on
+//!   disk before anything is done under them. Lower ones are refused.
+//! - A step ID always names the same call. A settled job never begins another step.
 //!
-//! Beside that it keeps the last start of each instance, what was done past the master, and that
-//! the address of the master may be here.
+//! The journal also stores each instance's last start, the local overrides, and whether this
+//! machine may have the master IP.
 //!
-//! Called from blocking threads only: every method may wait for the disk. Deliberately absent: the
-//! effects themselves and their recovery (`calls`), a clock, and any opinion about what to do next.
+//! Every method may wait for the disk, so call them only from blocking threads. The effects and
+//! their recovery are in `calls`.
 
 mod error;
 mod group;
@@ -35,48 +35,48 @@ pub use local::LastStart;
 pub use open::Medium;
 use tables::{StepKey, key_of};
 
-/// What the journal knows of a step when it is asked to begin it.
+/// The state in which [`Journal::begin`] found a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// Nothing: the intent is recorded now, the effect may begin.
+    /// The step was unknown. Its intent is now recorded, and the effect may begin.
     New,
-    /// It is over; this is how.
+    /// The step has already ended with this result.
     Finished(StepResult),
-    /// The intent was recorded before, its end was not.
+    /// The intent was recorded earlier, but there is no result.
     Open(Box<CallNode>),
 }
 
-/// The journal. Shared by the actors of a node; concurrent writers share one flush of the disk.
+/// The intent journal. A node's actors share it, and concurrent writers share one flush.
 #[derive(Debug)]
 pub struct Journal {
     disk: GroupCommit,
-    /// Steps whose effect may have begun, also while the disk cannot be read.
+    /// Steps whose effect may have begun. Kept in memory for when the disk cannot be read.
     begun: Mutex<BTreeSet<StepKey>>,
 }
 
 impl Journal {
-    /// Opens the journal at `path`, or makes it.
+    /// Opens the journal at `path`, or creates it.
     ///
     /// # Errors
-    /// When the file cannot be used, is damaged, or was written by a newer version.
+    /// `Disk` if the file is unusable or damaged, or `Format` if another version wrote it.
     pub fn open(path: &Path) -> Result<Self, JournalError> {
         Self::open_on(Medium::File(path.to_owned()))
     }
 
-    /// Opens the journal on some medium.
+    /// Opens the journal on `medium`, or creates it.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Journal::open`].
     pub fn open_on(medium: Medium) -> Result<Self, JournalError> {
         let disk = GroupCommit::open(medium)?;
         let begun = disk.submit(rules::begun)?;
         Ok(Self { disk, begun: Mutex::new(begun) })
     }
 
-    /// Persists the tokens if they are higher than all before.
+    /// Checks the fencing tokens, and persists them if they are the highest so far.
     ///
     /// # Errors
-    /// When they are older than what was seen, or the disk fails.
+    /// [`JournalError::StaleReign`], `StaleAttempt` or `Settled` for an outdated token, or `Disk`.
     pub fn admit(
         &self,
         reign: ReignId,
@@ -90,8 +90,8 @@ impl Journal {
     /// When this returns [`Begin::New`], the intent is on disk. `now` is kept with a start.
     ///
     /// # Errors
-    /// When a token is stale, another call has this step id, or the disk fails: then the effect
-    /// must not begin.
+    /// Fails if a token is stale, with `OtherCall` if the step ID belongs to another call, or with
+    /// `Disk`. The effect must not begin then.
     pub fn begin(&self, call: &CallNode, now: Timestamp) -> Result<Begin, JournalError> {
         let encoded = tables::encode("intent", call)?;
         let step = call.step;
@@ -104,8 +104,8 @@ impl Journal {
     }
 
     /// Whether the effect of this step may have begun, in this run of the daemon or an earlier one.
-    /// Answered from memory: it tells what a failure of [`Journal::begin`] means. If not, nothing
-    /// has happened; if so, nobody knows until the disk is back.
+    /// It is answered from memory, to interpret a failure of [`Journal::begin`]: `false` means that
+    /// nothing has happened, and `true` that the outcome is unknown until the disk works again.
     #[must_use]
     pub fn may_have_begun(&self, step: StepId) -> bool {
         self.with_begun(|begun| begun.contains(&key_of(step)))
@@ -114,17 +114,17 @@ impl Journal {
     /// Records how a step ended.
     ///
     /// # Errors
-    /// When it was never begun, ended differently before, or the disk fails.
+    /// `NotBegun`, `OtherResult` if the step already has a different result, or `Disk`.
     pub fn finish(&self, step: StepId, result: &StepResult) -> Result<(), JournalError> {
         let encoded = tables::encode("result", result)?;
         self.disk.submit(move |tables| rules::finish(tables, step, &encoded))
     }
 
-    /// Persists a reign and says how these steps ended; `None` for those that are not over. After
-    /// this nothing of an older reign begins.
+    /// Persists a master term, and returns the results of these steps (`None` if a step has not
+    /// ended). No call from an older term can begin afterwards.
     ///
     /// # Errors
-    /// When a higher reign was seen, or the disk fails.
+    /// [`JournalError::StaleReign`] if a higher term was seen, or `Disk`.
     pub fn install_reign(
         &self,
         reign: ReignId,
@@ -134,41 +134,41 @@ impl Journal {
         self.disk.submit(move |tables| rules::install_reign(tables, reign, &steps))
     }
 
-    /// Forgets everything of jobs below `settled_below`, and refuses them from now on.
+    /// Deletes all records of jobs below `settled_below`, and refuses these jobs from now on.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// `Disk` if the file cannot be written.
     pub fn prune(&self, settled_below: JobId) -> Result<(), JournalError> {
         self.disk.submit(move |tables| rules::prune(tables, settled_below))?;
         self.forget_below(settled_below);
         Ok(())
     }
 
-    /// How far the log of the cluster is known to have come, by what was done here.
+    /// The highest revision of the cluster's log that this node has seen.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// `Disk` if the file cannot be read.
     pub fn revision(&self) -> Result<Revision, JournalError> {
         self.disk.submit(rules::revision)
     }
 
-    /// The log of the cluster has come so far.
+    /// Records that the cluster's log has reached `revision`.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// `Disk` if the file cannot be written.
     pub fn note_revision(&self, revision: Revision) -> Result<(), JournalError> {
         self.disk.submit(move |tables| rules::note_revision(tables, revision))
     }
 
-    /// Steps that were begun and are not over, with their calls; for people and tests.
+    /// The calls of the steps that have begun but not ended, for diagnostics and tests.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// `Damaged` if an intent cannot be decoded, or `Disk`.
     pub fn open_intents(&self) -> Result<Vec<CallNode>, JournalError> {
         self.disk.submit(rules::open_intents)
     }
 
-    /// How often the disk was flushed for a change; for people and tests.
+    /// The number of flushes that committed a change, for diagnostics and tests.
     #[must_use]
     pub fn flushes(&self) -> u64 {
         self.disk.flushes()

@@ -1,4 +1,4 @@
-//! Opening the journal file, the first time and again after the disk failed.
+//! Opens the journal file, at startup and again after a disk error.
 
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use redb::{Builder, Database, StorageBackend};
 use super::JournalError;
 use super::tables::{FORMAT, META_FORMAT, Tables};
 
-/// Memory for pages of the journal. It holds the steps of unsettled jobs, some hundred kilobytes on
-/// a busy node. Lower makes lookups read the disk; higher is memory of every node for nothing.
+/// The size of the page cache. It holds the steps of unsettled jobs, a few hundred kilobytes on a
+/// busy node. Lower makes lookups read the disk; higher wastes memory on every node.
 const CACHE_BYTES: usize = 1024 * 1024;
 
 /// Where a journal is kept.
@@ -18,8 +18,8 @@ const CACHE_BYTES: usize = 1024 * 1024;
 pub enum Medium {
     /// A file.
     File(PathBuf),
-    /// Something that behaves like one, such as a simulated disk: a name for messages, and how to
-    /// get at it. Asked again when the journal is opened again after a failure.
+    /// A custom backend, such as a simulated disk: a name for messages, and a factory. The factory
+    /// is called again when the journal is reopened after a failure.
     Backend(PathBuf, Arc<dyn Fn() -> Box<dyn StorageBackend> + Send + Sync>),
 }
 
@@ -36,7 +36,7 @@ impl Medium {
         }
     }
 
-    /// An error of this medium.
+    /// Wraps a database error.
     pub(super) fn error(
         &self,
         attempt: &'static str,
@@ -49,7 +49,7 @@ impl Medium {
         }
     }
 
-    /// Runs what reads the database. redb panics on some damaged files instead of refusing them.
+    /// Runs `work` and turns a panic into an error, because redb panics on some damaged files.
     pub(super) fn guard<T>(
         &self,
         attempt: &'static str,
@@ -61,7 +61,7 @@ impl Medium {
         })
     }
 
-    /// Opens the database, made if it is not there, and checks its form.
+    /// Opens or creates the database, and checks its format.
     pub(super) fn open(&self) -> Result<Database, JournalError> {
         let db = match self {
             Self::File(path) => self.open_file(path)?,
@@ -77,7 +77,7 @@ impl Medium {
         Ok(db)
     }
 
-    /// A new file is made under another name first, so that no half-made journal is ever found.
+    /// Creates a new file under a temporary name, so that a partly created journal is never opened.
     fn open_file(&self, path: &Path) -> Result<Database, JournalError> {
         let at = |attempt| move |error: std::io::Error| self.error(attempt, error_of(error));
         if !path.try_exists().map_err(at("look for"))? {
@@ -98,7 +98,7 @@ impl Medium {
         builder().open(path).map_err(|error| self.error("open", error))
     }
 
-    /// Writes the form into a file that has none.
+    /// Writes the format number if the file has none.
     fn write_format(&self, db: &Database) -> Result<(), JournalError> {
         let write = || {
             let txn = begin_write(db)?;
@@ -129,7 +129,7 @@ impl Medium {
     }
 }
 
-/// A transaction with two-phase commit, always: one-phase has lost data in double crashes.
+/// Begins a transaction with two-phase commit. One-phase commit has lost data in double crashes.
 pub(super) fn begin_write(db: &Database) -> Result<redb::WriteTransaction, redb::Error> {
     let mut txn = db.begin_write()?;
     txn.set_two_phase_commit(true);
@@ -139,7 +139,7 @@ pub(super) fn begin_write(db: &Database) -> Result<redb::WriteTransaction, redb:
 fn builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
-    // A plain open trusts the pages, and damage would show in the middle of a call.
+    // By default redb trusts the pages, so damage would only show in the middle of a call.
     builder.set_check_integrity_on_open(true);
     builder
 }
@@ -148,7 +148,7 @@ fn error_of(error: std::io::Error) -> redb::Error {
     redb::Error::Io(error)
 }
 
-/// A backend whose type is forgotten.
+/// A type-erased backend.
 #[derive(Debug)]
 struct Boxed(Box<dyn StorageBackend>);
 

@@ -1,4 +1,4 @@
-//! What the journal does in one transaction. A rule that refuses has changed nothing.
+//! The journal's rules, each of which runs in one transaction. A rule that refuses changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use super::tables::{
 };
 use super::{Begin, JournalError, local};
 
-/// Why a rule ended without a value.
+/// Why a rule failed.
 pub(super) enum Stop {
-    /// It says no; the rest of the flush goes on.
+    /// The rule refuses the request. The rest of the flush continues.
     Refused(JournalError),
-    /// The database failed; the whole flush did.
+    /// The database failed, which fails the whole flush.
     Broken(redb::Error),
 }
 
@@ -36,7 +36,7 @@ impl<E: Into<redb::Error>> From<E> for Stop {
     }
 }
 
-/// Refuses a leader that another one has followed.
+/// Refuses a master whose term has been superseded.
 fn check_reign(tables: &Tables<'_>, reign: ReignId) -> Result<(), Stop> {
     let seen = ReignId(tables.meta(META_REIGN)?);
     if reign < seen && fault_injection::holds(Guard::Reign) {
@@ -45,7 +45,7 @@ fn check_reign(tables: &Tables<'_>, reign: ReignId) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Refuses what is older than the tokens on record.
+/// Refuses tokens that are lower than the recorded ones, and settled jobs.
 fn check(tables: &Tables<'_>, reign: ReignId, attempt: JobAttempt, job: JobId) -> Result<(), Stop> {
     check_reign(tables, reign)?;
     let below = JobId(tables.meta(META_SETTLED_BELOW)?);
@@ -59,7 +59,7 @@ fn check(tables: &Tables<'_>, reign: ReignId, attempt: JobAttempt, job: JobId) -
     Ok(())
 }
 
-/// Records higher tokens.
+/// Records the tokens if they are higher than the recorded ones.
 fn raise(
     tables: &mut Tables<'_>,
     reign: ReignId,
@@ -94,7 +94,7 @@ pub(super) fn begin(
     let key = key_of(call.step);
     let begin = match stored::<CallNode>(&tables.intents, "intent", key)? {
         None => Begin::New,
-        // A master without the cluster key repeats a call with other secrets.
+        // Ignore secrets: a master without the cluster key repeats a call with different ones.
         Some(known) if known.call.redacted() != call.call.redacted() => {
             return Err(JournalError::OtherCall {
                 step: call.step,
@@ -115,7 +115,7 @@ pub(super) fn begin(
     }
     raise(tables, call.reign, call.attempt, call.step.job)?;
     note_revision(tables, call.revision)?;
-    // The sender's own job is not settled, whatever it says of the others.
+    // The sender's own job is not settled, whatever `settled_below` says.
     prune(tables, call.settled_below.min(call.step.job))?;
     if begin == Begin::New {
         tables.intents.insert(key, encoded)?;
@@ -124,8 +124,8 @@ pub(super) fn begin(
     Ok(begin)
 }
 
-/// A start claims its epoch for ever, and so does a guest that comes from another node: an older
-/// one never begins here again. The only rule of a single call, because its token must be on disk
+/// A start or an incoming migration claims its epoch permanently, so an older epoch never starts
+/// here again. This is the only call-specific rule, because the epoch must reach the disk together
 /// with the intent.
 fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Result<(), Stop> {
     let (NodeCall::InstanceStart(InstanceStart { spec, .. })
@@ -150,7 +150,7 @@ fn claim_epoch(tables: &mut Tables<'_>, call: &NodeCall, now: Timestamp) -> Resu
 pub(super) fn finish(tables: &mut Tables<'_>, step: StepId, encoded: &[u8]) -> Result<(), Stop> {
     let key = key_of(step);
     if tables.intents.get(key)?.is_none() {
-        // Settled while it ran: nobody will ask for the result.
+        // The job was settled while the step ran, so nobody will ask for the result.
         if step.job.0 < tables.meta(META_SETTLED_BELOW)? {
             return Ok(());
         }
@@ -185,7 +185,7 @@ pub(super) fn note_revision(tables: &mut Tables<'_>, revision: Revision) -> Resu
     Ok(tables.raise_meta(META_REVISION, revision.0)?)
 }
 
-/// A reign is the revision at which it began.
+/// A master term is numbered by the revision at which it began, so it counts as a revision too.
 pub(super) fn revision(tables: &mut Tables<'_>) -> Result<Revision, Stop> {
     Ok(Revision(tables.meta(META_REVISION)?.max(tables.meta(META_REIGN)?)))
 }
@@ -233,7 +233,7 @@ fn step_of((job, op_idx, seq, back): StepKey) -> StepId {
     StepId { job: JobId(job), op_idx, seq, direction }
 }
 
-/// A call for people: its name and what it is for.
+/// Describes a call by its name and target, for error messages.
 fn describe(call: &NodeCall) -> String {
     format!("{} of {:?}", call.wire_name(), call.target())
 }

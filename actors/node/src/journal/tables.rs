@@ -1,4 +1,4 @@
-//! The tables of the journal file, and the form of their records.
+//! The tables of the journal file, and the format of their records.
 
 use std::sync::Arc;
 
@@ -10,34 +10,34 @@ use serde::de::DeserializeOwned;
 
 use super::JournalError;
 
-/// The form of this file. Raised when a record could be misread; a new optional field needs no new
-/// number, since records have named fields.
+/// The file's format number. Raise it when a record could be misread. A new optional field needs no
+/// new number, because records have named fields.
 pub(super) const FORMAT: u64 = 1;
 
-/// Key of the form in `meta`.
+/// Key of the format number in `meta`.
 pub(super) const META_FORMAT: &str = "format";
-/// Key of the highest reign in `meta`.
+/// Key of the highest master term in `meta`.
 pub(super) const META_REIGN: &str = "reign";
 /// Key of the first job that is not settled in `meta`.
 pub(super) const META_SETTLED_BELOW: &str = "settled-below";
 /// Key of the highest revision in `meta`.
 pub(super) const META_REVISION: &str = "revision";
 
-/// A step id in the order of jobs: job, opcode, step, 0 forward or 1 back.
+/// A step ID, sorted by job: job, opcode, step, and 0 for the action or 1 for its rollback.
 pub(super) type StepKey = (u64, u32, u32, u8);
 
 const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
-/// Job to its highest attempt.
+/// Maps a job to its highest attempt.
 const ATTEMPTS: TableDefinition<'_, u64, u64> = TableDefinition::new("attempts");
-/// Instance to the highest epoch of which a start was begun here. Never pruned: it is what keeps a
-/// late start of an old epoch out, and holds some 40 bytes per instance that ever started here.
+/// Maps an instance to the highest epoch that was started here. It is never pruned, because it
+/// keeps out a delayed start of an old epoch. Each instance that ever started here takes 40 bytes.
 const EPOCHS: TableDefinition<'_, u128, u64> = TableDefinition::new("epochs");
-/// Instance to its last start that was begun here, whole: what a guest can be started from when no
-/// master can say how. One to two kilobytes each; the master says which have left the node.
+/// Maps an instance to its complete last start here, so that the guest can be started without a
+/// master. A record takes one to two kilobytes. The master reports which instances have left.
 const STARTS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("starts");
-/// What was done here past the master, by number.
+/// Local overrides, by number.
 const LOCAL_ACTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("local-acts");
-/// Addresses that this machine may have for the cluster, by what they are.
+/// Cluster addresses that may be configured on this machine, by purpose.
 const ADDRESSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("addresses");
 const INTENTS: TableDefinition<'_, StepKey, &[u8]> = TableDefinition::new("intents");
 const RESULTS: TableDefinition<'_, StepKey, &[u8]> = TableDefinition::new("results");
@@ -80,7 +80,7 @@ impl<'txn> Tables<'txn> {
         Ok(())
     }
 
-    /// Keeps a value if it is higher than the one that is there.
+    /// Stores a value if it is higher than the stored one.
     pub(super) fn raise_meta(&mut self, key: &str, value: u64) -> Result<(), redb::Error> {
         if value > self.meta(key)? {
             self.set_meta(key, value)?;

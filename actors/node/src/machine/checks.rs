@@ -1,4 +1,4 @@
-//! The part of a checkup that looks at a real machine's network and files. It blocks.
+//! The part of a health check that inspects a real machine's network and files. It blocks.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -9,8 +9,8 @@ use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 use gantry_model::verify::{Checkup, Code, Problem};
 use nix::unistd::{AccessFlags, access};
 
-/// With less free space the next snapshot of a large cluster's state may not fit. Higher complains
-/// about small system disks.
+/// With less free space, the next snapshot of a large cluster's state may not fit. A higher limit
+/// would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
 pub(super) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {

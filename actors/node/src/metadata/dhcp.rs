@@ -1,5 +1,5 @@
-//! DHCP (RFC 2131) for a link with one client and one address. It names no router and no name
-//! server, so that the guest's other interfaces keep theirs.
+//! A DHCP server (RFC 2131) for a link with one client and one address. It offers no router and no
+//! name server, so that the guest keeps those of its other interfaces.
 
 use std::convert::Infallible;
 use std::io;
@@ -8,11 +8,11 @@ use std::net::Ipv4Addr;
 use gantry_model::config::metadata::SERVICE_ADDRESS;
 use tokio::net::UdpSocket;
 
-/// The part of a message before its options, and what these begin with.
+/// The length of the fixed header, and the magic cookie that precedes the options.
 const HEAD_BYTES: usize = 236;
 const COOKIE: [u8; 4] = [99, 130, 83, 99];
 
-/// Some clients drop a shorter one.
+/// Some clients drop shorter replies.
 const REPLY_BYTES_MIN: usize = 300;
 
 const NETMASK: u8 = 1;
@@ -52,12 +52,12 @@ fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
     let server = SERVICE_ADDRESS.octets();
     let kind = match option(options, KIND)? {
         [DISCOVER] => OFFER,
-        // A client that renews has its address in the head.
+        // A renewing client sends its address in the header (`ciaddr`).
         [REQUEST] if option(options, REQUESTED).unwrap_or(&head[12..16]) == own => ACK,
         [REQUEST] => NAK,
         _ => return None,
     };
-    // It keeps the id of the transaction, the flags and the client's hardware address.
+    // Keep the transaction ID, the flags and the client's hardware address.
     let mut reply = head[..44].to_vec();
     reply[0] = 2;
     reply[16..28].fill(0);
@@ -84,7 +84,7 @@ pub(super) async fn serve(
     loop {
         let length = socket.recv(&mut request).await?;
         if let Some(reply) = reply(&request[..length], address) {
-            // The client asks again.
+            // The client retries if the reply is lost.
             let _lost = socket.send_to(&reply, (Ipv4Addr::BROADCAST, 68)).await;
         }
         tokio::time::sleep(super::PAUSE).await;

@@ -1,4 +1,4 @@
-//! Ganeti's resources below `/ganeti/latest/`. A connection carries one request.
+//! Serves Ganeti's metadata resources under `/ganeti/latest/`, one HTTP request per connection.
 
 use std::convert::Infallible;
 use std::io;
@@ -22,7 +22,7 @@ use crate::tables::metadata::Answers;
 
 const HEAD_BYTES_MAX: usize = 8192;
 
-/// How long a request, and then its answer, may take. The guest's next request waits meanwhile.
+/// How long a request and its response may take. The guest's next request waits meanwhile.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 const ANSWER_TIME: Duration = Duration::from_secs(10 * 60);
 
@@ -31,14 +31,14 @@ const SCRIPTS: [&str; 5] = ["create", "export", "import", "rename", "verify"];
 #[derive(Debug, PartialEq, Eq)]
 enum Resource<'a> {
     Text(String),
-    /// One that the node has made.
+    /// A file that the node has created.
     OwnFile(&'a Path),
-    /// One that a parameter names.
+    /// A file that an OS parameter names.
     NamedFile(&'a Path),
     Script(&'a str),
 }
 
-/// The status of an answer.
+/// The status of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
     Ok,
@@ -57,7 +57,7 @@ impl Status {
     }
 }
 
-/// Each with its value and its visibility.
+/// Returns the OS parameters as JSON, each with its value and its visibility.
 fn parameters(answers: &Answers) -> String {
     let public = answers.metadata.public.iter().map(|(name, it)| (&**name, json!([it, "public"])));
     let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
@@ -68,7 +68,7 @@ fn parameters(answers: &Answers) -> String {
     Value::Object(all).to_string()
 }
 
-/// The error is the status of the answer.
+/// Finds the requested resource. The error is the status of the response.
 fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Resource<'a>, Status> {
     let path = target.split('?').next().and_then(|it| it.strip_prefix("/ganeti/latest/"));
     let named = |name| answers.metadata.public.get(name).map(|it| Resource::NamedFile(it.as_ref()));
@@ -90,7 +90,7 @@ fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Reso
     if method == allowed { Ok(found) } else { Err(Status::MethodNotAllowed) }
 }
 
-/// The method and the target.
+/// Returns the request's method and target.
 async fn read_request(stream: &mut TcpStream) -> io::Result<[String; 2]> {
     let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
     while head.len() < HEAD_BYTES_MAX && stream.read_buf(&mut head).await? > 0 {
@@ -160,7 +160,7 @@ impl Server {
         stream.write_all((head(status, text.len() as u64) + &text).as_bytes()).await
     }
 
-    /// The node's own users can connect to the tap too, but not from the guest's address.
+    /// Serves only the address `guest`, because local users of the node can connect to the tap too.
     pub(super) async fn serve(
         &self,
         listener: std::net::TcpListener,

@@ -1,7 +1,8 @@
-//! The metadata service (X210, C237): DHCP and HTTP on the communication interface of a guest.
+//! The metadata service: DHCP and HTTP on a guest's communication interface.
 //!
-//! Each guest has its own sockets, which are bound to its tap. So it is told only its own
-//! parameters, whichever address it claims. They serve one request at a time, with a pause.
+//! Each guest has its own sockets, which are bound to its tap device. A guest therefore gets only
+//! its own parameters, whichever address it claims. The sockets serve one request at a time, with a
+//! delay in between.
 
 mod dhcp;
 mod http;
@@ -26,10 +27,10 @@ use crate::tables::metadata::Answers;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// After each request. With less, a guest could keep a thread of the daemon busy.
+/// The delay after each request. With less, a guest could keep a thread of the daemon busy.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How long a service outlasts its tap.
+/// How often a service checks whether its tap device still exists.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
 fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {
@@ -45,7 +46,7 @@ fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd>
     Ok(fd)
 }
 
-/// Gives the tap the address of the service.
+/// Adds the service's address to the tap device, and binds the DHCP and HTTP sockets.
 async fn set_up(env: &NodeEnv, tap: &str) -> Result<[OwnedFd; 2], Failure> {
     let ip = Command::new("/sbin/ip").args(["address", "replace"]);
     let ip = ip.args([&format!("{SERVICE_ADDRESS}/32"), "scope", "link", "dev", tap]);
@@ -92,7 +93,8 @@ pub(crate) async fn serve(
     Ok(tasks.spawn(work)?)
 }
 
-/// Serves a guest that has a communication interface. Returns warnings: it runs anyway.
+/// Serves a guest if it has a communication interface. A failure is returned as a warning, because
+/// the guest runs anyway.
 pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
     if spec.metadata.is_none() || spec.hvparams.kind() != HypervisorKind::Kvm {
         return Vec::new();
@@ -101,7 +103,7 @@ pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
     Vec::from_iter(failure.map(|it| format!("There is no metadata service: {}", ErrorChain(&*it))))
 }
 
-/// Serves the guests of an earlier run of the daemon.
+/// Serves the guests that an earlier run of the daemon started.
 pub(crate) async fn resume(env: &NodeEnv) {
     let starts = env.journal("read the last starts", |journal| journal.last_starts()).await;
     let starts = starts.inspect_err(|error| {

@@ -1,4 +1,4 @@
-//! Reads OS definitions from disk (X70 to X74).
+//! Reads OS definitions from disk; see ganeti-os-interface(7).
 
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use gantry_model::config::os::{
 };
 use gantry_wire::ErrorChain;
 
-/// Most directories that are read, and the longest list in one. All of it is in an answer to the
-/// master, and real ones have a few lines.
+/// The most definitions that are read, and the size limit of a list file. Everything goes into one
+/// answer to the master, and real lists have only a few lines.
 const DEFINITIONS_MAX: usize = 256;
 const LIST_BYTES_MAX: u64 = 16 * 1024;
 
@@ -31,7 +31,7 @@ enum DefinitionError {
     MissingScript { script: &'static str },
 }
 
-/// The directories in these places, in their order and then by name. Blocks.
+/// Reads all definitions, ordered by search path and then by name. Blocks.
 pub(crate) fn read_all(places: &[PathBuf]) -> Vec<OsDefinition> {
     let in_place = |place: &PathBuf| {
         let entries = std::fs::read_dir(place).into_iter().flatten().flatten();
@@ -82,7 +82,7 @@ fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError
     Ok(())
 }
 
-/// Without empty lines and comments; nothing if there is no such file.
+/// Reads a list file without its empty lines and comments; `None` if the file does not exist.
 fn lines(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, DefinitionError> {
     let path = dir.join(file);
     let mut text = String::new();

@@ -1,10 +1,10 @@
-//! Stable paths to attached disks, for operators and their scripts (row D57).
+//! Stable symlinks to attached disks, for operators and their scripts.
 //!
 //! ```text
 //! <state directory>/run/instance-disks/
 //!   <disk uuid>      -> the device
 //!   <instance>:<n>   -> <disk uuid>, once a guest has used the disk
-//!   .boot            the boot during which the links were made
+//!   .boot            the ID of the boot in which the links were created
 //! ```
 //!
 //! Gantry itself never follows them, so a failure is only logged.
@@ -20,7 +20,7 @@ use crate::env::NodeEnv;
 
 const BOOT_FILE: &str = ".boot";
 
-/// Links an attached disk, if it has a path.
+/// Creates the links to an attached disk, if its device has a path.
 pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<&InstanceName>) {
     let Device::Path(device) = at else { return };
     let device = device.clone();
@@ -41,8 +41,8 @@ pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<
     .await;
 }
 
-/// Removes the links to a disk. It comes before the disk is detached, because another disk may get
-/// the number of its device.
+/// Removes the links to a disk. Call this before detaching the disk, because another disk may then
+/// get its device number.
 pub(crate) async fn remove(env: &NodeEnv, disk: &Volume) {
     let id = disk.uuid.to_string();
     if directory(env).join(&id).is_symlink() {

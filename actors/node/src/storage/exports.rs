@@ -1,7 +1,7 @@
-//! The directory of exports (X203): one directory per instance, with `config.ini` and the dumps.
+//! The export directory, which has one subdirectory per instance with `config.ini` and the dumps.
 //!
-//! An export is built in `.new/NAME`. The one that it replaces waits in `.old/NAME` between the two
-//! renames, so a crash never leaves the node without a complete one. All calls block their thread.
+//! An export is built in `.new/NAME`. The export that it replaces is in `.old/NAME` between the two
+//! renames, so a crash never leaves the node without a complete export. All methods block.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, Read};
@@ -19,6 +19,7 @@ const OLD: &str = ".old";
 
 pub(crate) struct Exports(PathBuf);
 
+/// A value that changes when the file is modified or replaced.
 fn stamp_of(about: &std::fs::Metadata) -> u64 {
     let nanos = about.mtime().wrapping_mul(1_000_000_000).wrapping_add(about.mtime_nsec());
     nanos.cast_unsigned() ^ about.ino().rotate_left(32)
@@ -31,7 +32,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// The name of a dump comes from another node, or from a file that anybody may have written.
+/// Validates the dump's name, which comes from another node or from an untrusted file.
 fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
     if file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
         Err(io::Error::other(format!("{file:?} cannot be the name of a dump")))
@@ -41,13 +42,13 @@ fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
 }
 
 impl Exports {
-    /// Those of the daemon with this state directory.
+    /// The exports of the daemon with this state directory.
     pub(crate) fn of(state_dir: &Path) -> Self {
         let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
         Self(if is_own { state_dir.join("export") } else { EXPORT_DIR.into() })
     }
 
-    /// The finished export, the one that is being built, and the one that is being replaced.
+    /// The paths of the finished export, the export being built, and the export being replaced.
     fn places(&self, name: &InstanceName) -> [PathBuf; 3] {
         ["", NEW, OLD].map(|stage| self.0.join(stage).join(name.as_str()))
     }
@@ -65,7 +66,7 @@ impl Exports {
         Ok(names)
     }
 
-    /// Opens a file, wherever links lead, if it is a regular one in the directory of exports.
+    /// Opens a file if, after resolving symlinks, it is a regular file in the export directory.
     fn open(&self, path: &Path) -> io::Result<File> {
         let real = path.canonicalize()?;
         if !real.starts_with(self.0.canonicalize()?) || !real.is_file() {
@@ -110,7 +111,8 @@ impl Exports {
         }))
     }
 
-    /// The stamp is compared afterwards, so that all dumps of an import belong to one export.
+    /// Opens a dump and then compares the stamp, so that all dumps of an import belong to one
+    /// export.
     pub(crate) fn open_dump(&self, dir: &str, stamp: u64, file: &str) -> io::Result<File> {
         let dir = self.0.join(dir);
         let dump = self.open(&dump_in(&dir, file)?);
@@ -129,7 +131,7 @@ impl Exports {
         durable::sync_parent(&new)
     }
 
-    /// A new file each time, because an earlier attempt may still write to its own.
+    /// Always creates a new file, because an earlier attempt may still be writing to the old one.
     pub(crate) fn create_dump(&self, name: &InstanceName, file: &str) -> io::Result<File> {
         let [_, new, _] = self.places(name);
         let path = dump_in(&new, file)?;
@@ -141,7 +143,7 @@ impl Exports {
         let [done, new, old] = self.places(name);
         let is_new = new.try_exists()?;
         let mut complete = config.clone();
-        // So that an import notices a copy that was cut short.
+        // Record the sizes, so that an import notices a truncated copy.
         for (key, file) in config.dumps() {
             let dump = dump_in(if is_new { &new } else { &done }, file)?;
             let bytes = dump.metadata()?.len();
@@ -170,8 +172,9 @@ impl Exports {
         durable::remove_dir(&new).and_then(|()| durable::remove_dir(&old))
     }
 
-    /// It is moved first, so that half of it is never listed. The id is read again after the move,
-    /// because an NFS client may have shown the directory that another node has just replaced.
+    /// Removes an export, unless its ID is `except`. The export is renamed first, so that a partly
+    /// removed one is never listed. The ID is read again after the rename, because an NFS client
+    /// may have shown a directory that another node has just replaced.
     pub(crate) fn remove(&self, name: &InstanceName, except: Option<&str>) -> io::Result<()> {
         let [done, new, old] = self.places(name);
         let goes = |dir: &Path| {
@@ -209,7 +212,7 @@ mod tests {
         config
     }
 
-    /// With a finished export and a second one that is begun.
+    /// Creates a finished export, and begins a second one.
     fn exports(dir: &Path) -> Exports {
         let exports = Exports::of(dir);
         exports.begin(&web1()).and_then(|()| exports.create_dump(&web1(), "d")).expect("begun");

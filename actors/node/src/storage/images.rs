@@ -1,7 +1,7 @@
-//! The directory with a node's copies of the cluster's images.
+//! The directory that holds this node's copies of the cluster's images.
 //!
-//! A copy is `UUID.raw`, and gets that name only when it is complete. All other files of an image
-//! begin with its UUID too. All calls block their thread.
+//! A copy is named `UUID.raw`, and gets that name only once it is complete. The names of an image's
+//! other files also start with its UUID. All methods block.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -35,11 +35,12 @@ impl ImageFiles {
         self.dir.join(format!("{}.{part}", self.image))
     }
 
+    /// The path of the complete copy.
     pub(crate) fn copy(&self) -> PathBuf {
         self.path("raw")
     }
 
-    /// A new file each time, because an earlier attempt may still write to its own.
+    /// Always creates a new file, because an earlier attempt may still be writing to the old one.
     pub(crate) fn create(&self, part: &str) -> io::Result<File> {
         self.dir.parent().map_or(Ok(()), durable::create_dir)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
@@ -53,7 +54,7 @@ impl ImageFiles {
         File::open(&self.dir).map_or(Ok(()), |dir| gantry_host::fs::sparse::check_reserve(&dir))
     }
 
-    /// What a file contains; `None` if there is no such file.
+    /// Returns a file's size and checksum, or `None` if it does not exist.
     pub(crate) fn content(path: &Path) -> io::Result<Option<ImageContent>> {
         let file = match File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -63,7 +64,7 @@ impl ImageFiles {
         Ok(Some(ImageContent { size, sha256: sha256_of(&file)? }))
     }
 
-    /// Makes a flushed file the copy, unless it differs from what is expected.
+    /// Renames a flushed file to the copy's name, unless its content differs from `expected`.
     pub(crate) fn keep(
         &self,
         part: &str,
@@ -77,7 +78,7 @@ impl ImageFiles {
         durable::rename(&self.path(part), &self.copy()).map(|()| found)
     }
 
-    /// Removes all of them, or all but the copy.
+    /// Removes the image's files. The complete copy is removed only if `with_copy` is set.
     pub(crate) fn remove(&self, with_copy: bool) -> io::Result<()> {
         let entries = match std::fs::read_dir(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -94,15 +95,15 @@ impl ImageFiles {
     }
 }
 
-/// Opens a regular file that guests may be given.
+/// Opens a regular file from the paths that are allowed for guests.
 ///
-/// The path is checked again once it is open, so that no link can be changed in between.
+/// The open file is checked again, in case a symlink was changed in between.
 pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
     let refuse =
         |accepted: &str| io::Error::other(format!("{} must be {accepted}", path.display()));
     let not_allowed = |error: ImagePathError| refuse(&ErrorChain(&error).to_string());
     allowed.check(path).map_err(not_allowed)?;
-    // Opening a pipe would wait.
+    // Opening a FIFO would block.
     if !path.is_file() {
         return Err(refuse("a regular file"));
     }

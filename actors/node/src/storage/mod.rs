@@ -1,4 +1,4 @@
-//! The files and records of this node that belong to disks, images and exports.
+//! This node's files and records for disks, images and exports.
 
 pub(crate) mod disk_links;
 pub(crate) mod exports;

@@ -1,4 +1,4 @@
-//! Tells the log what this node sees of its replicas, and asks it before one is used alone.
+//! Reports this node's replicas to the master, and asks for permission before one is used alone.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,27 +17,27 @@ use crate::faults::{disk_fault, guest_fault};
 use crate::tables::replicas::LastReport;
 
 /// How often running replicas are inspected. A fenced guest pauses this much longer when its link
-/// fails, and any other guest writes alone for this long before the log knows.
+/// fails, and any other guest writes to one replica for this long before the master knows.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often an unchanged report is repeated, and how often a node without replicas looks for some.
+/// How often an unchanged report is repeated, and how often a node without replicas checks for any.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long the master may take for one entry.
+/// How long the master may take to commit one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a call waits for permission. Lower fails jobs during an election.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// How often a report is repeated at once because the log or the fencing policy has changed.
+/// How many times a report is repeated at once because the log or the fencing policy has changed.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Why the node reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Occasion {
     Poll,
-    /// A job wants the log to be up to date.
+    /// A job needs the Raft log to be up to date.
     Call,
     /// This replica is about to be used.
     Use(DiskUuid),
@@ -55,7 +55,7 @@ fn mirrors(env: &NodeEnv) -> impl Iterator<Item = &dyn Mirror> {
     env.storage.iter().filter_map(|storage| storage.capabilities().mirror)
 }
 
-/// Makes the node's storage ask the log.
+/// Makes the node's storage backends ask the master before they use a replica.
 pub(crate) fn set_arbiters(env: &Arc<NodeEnv>) {
     for mirror in mirrors(env) {
         mirror.set_arbiter(Arc::new(LogArbiter(Arc::downgrade(env))));
@@ -88,7 +88,7 @@ pub(crate) async fn watch(env: Arc<NodeEnv>) {
     }
 }
 
-/// Returns when the log has what the node sees now, and the node follows the fencing policy.
+/// Returns once the Raft log has the replicas' current state and they follow the fencing policy.
 pub(crate) async fn report(env: &NodeEnv) -> Result<(), Fault> {
     persist(env, Occasion::Call).await.map(drop)
 }
@@ -132,7 +132,7 @@ async fn persist(env: &NodeEnv, occasion: Occasion) -> Result<Option<ReplicaVerd
     }
 }
 
-/// Returns the verdict on the replica that is to be used, if there is one.
+/// Reports once. Returns the verdict on the replica that is about to be used, if there is one.
 async fn exchange(
     env: &NodeEnv,
     last: &mut LastReport,
@@ -176,7 +176,7 @@ async fn exchange(
     Err(Fault::new(FaultCode::WrongState, "the state of the replicas keeps changing"))
 }
 
-/// The running replicas, after they have got the fencing policy.
+/// Applies the fencing policy to the running replicas, and returns their state.
 async fn observe(
     env: &NodeEnv,
     wants_fencing: Option<bool>,
@@ -187,7 +187,8 @@ async fn observe(
         let mut observed = mirror.observe().await?;
         let mut has_changed = false;
         for ObservedReplica { status, .. } in &observed {
-            // Until a master has answered, only what is taken into use changes, to the safe side.
+            // Until a master has answered, only a replica that is about to be used changes: it
+            // gets fenced, which is the safe choice.
             let is_wanted =
                 wants_fencing.unwrap_or(status.is_fenced || occasion == Occasion::Use(status.disk));
             let is_wanted = is_wanted && status.is_primary;
@@ -195,7 +196,7 @@ async fn observe(
                 continue;
             }
             has_changed = true;
-            // The report then says that it is not fenced, which prevents an automatic failover.
+            // On failure the report shows it as unfenced, which prevents an automatic failover.
             if let Err(error) = mirror.set_fencing(status.disk, is_wanted).await {
                 let why = disk_fault(&error, "set the fencing policy").one_line();
                 tracing::warn!(disk = %status.disk, why, "a replica has the wrong fencing policy");
@@ -208,7 +209,7 @@ async fn observe(
             let status = &mut replica.status;
             status.is_request |= occasion == Occasion::Use(status.disk);
             if !status.is_primary || status.data == DataState::Diskless {
-                // It cannot write alone, and gets the policy before it can.
+                // This replica cannot write alone, and gets the policy before it can.
                 status.is_fenced = wants_fencing.unwrap_or(true);
             }
             all.push((mirror, replica));
@@ -238,8 +239,8 @@ async fn end_suspensions(
     Ok(())
 }
 
-/// The guest must not see its suspended writes complete. Its process cannot end before they have,
-/// so the stop is expected to fail after it has sent its signal.
+/// Kills a guest, which must not see its suspended writes complete. Its process cannot exit until
+/// they do, so the stop is expected to fail after it has sent its signal.
 async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
     tracing::warn!(%instance, "killing a suspended guest whose instance has failed over");
     for hypervisor in env.hypervisors.iter() {
@@ -250,7 +251,7 @@ async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
     }
 }
 
-/// Through the node's actor, because the environment holds no actor system.
+/// Sends the report through the node's actor, because [`NodeEnv`] holds no actor system.
 async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicasReported, Fault> {
     let (sender, answer) = oneshot::channel();
     let sent = env.tasks.get().ok_or_else(stopping)?.spawn_with(move |system| {

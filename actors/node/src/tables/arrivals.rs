@@ -1,4 +1,4 @@
-//! Guests that this node has accepted, and which node may send each.
+//! Incoming migrations: the guests that this node has accepted, and which node may send each one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,37 +10,37 @@ use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use gantry_model::params::HypervisorKind;
 use serde::{Deserialize, Serialize};
 
-/// Which guest comes.
+/// Identifies an incoming guest in the header of a bulk stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coming {
     pub(crate) instance: InstanceUuid,
-    /// Under which it was accepted.
+    /// The epoch under which the guest was accepted.
     pub(crate) epoch: RunEpoch,
 }
 
-/// A guest that is awaited.
+/// A migration that this node expects.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrival {
     pub(crate) epoch: RunEpoch,
-    /// The node that sends it.
+    /// The source node.
     pub(crate) from: NodeUuid,
     pub(crate) hypervisor: HypervisorKind,
-    /// `None` if the guest executes already, and only lacks memory.
+    /// `None` if the guest already runs here and only lacks part of its memory (post-copy).
     pub(crate) endpoint: Option<Endpoint>,
-    /// If its disks come too.
+    /// Set if the guest's disks are copied too.
     pub(crate) disks: Option<IncomingDisks>,
 }
 
-/// The copies of the disks of a guest that is awaited.
+/// The target disks of an incoming guest.
 #[derive(Clone, Debug)]
 pub(crate) struct IncomingDisks {
-    /// Where they are written.
+    /// Where the source node writes them.
     pub(crate) endpoint: Endpoint,
-    /// Where they are read back.
+    /// The devices from which they are read back for verification.
     pub(crate) devices: BTreeMap<DiskUuid, PathBuf>,
 }
 
-/// What a peer wants to send or read, although this node does not expect it.
+/// A peer wants to send or read something that this node does not expect.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotExpected {
     #[error("instance {0} is not expected from that node")]
@@ -51,7 +51,7 @@ pub(crate) enum NotExpected {
     Disk(DiskUuid),
 }
 
-/// At most one per guest.
+/// The expected migrations, at most one per guest.
 #[derive(Default)]
 pub(crate) struct Arrivals(Mutex<BTreeMap<InstanceUuid, Arrival>>);
 
@@ -60,12 +60,12 @@ impl Arrivals {
         self.with(|awaited| awaited.insert(instance, arrival));
     }
 
-    /// The guest is gone, or nobody is to send it any more.
+    /// Stops expecting a guest, because it is gone or its migration has ended.
     pub(crate) fn forget(&self, instance: InstanceUuid) {
         self.with(|awaited| awaited.remove(&instance));
     }
 
-    /// Whether this peer may send this guest.
+    /// Checks that this peer may send this guest.
     pub(crate) fn check(&self, from: &Peer, coming: &Coming) -> Result<(), NotExpected> {
         self.with(|awaited| match awaited.get(&coming.instance) {
             Some(arrival) if arrival.epoch == coming.epoch && from.node == arrival.from.into() => {
@@ -93,7 +93,8 @@ impl Arrivals {
         device.ok_or(NotExpected::Disk(disk))
     }
 
-    /// An endpoint takes only one stream.
+    /// Claims a migration for a stream. An endpoint accepts only one stream, so the entry is
+    /// removed. An entry without an endpoint stays, because post-copy may reconnect.
     pub(crate) fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
         self.with(|awaited| match awaited.get(&instance)? {
             again @ Arrival { endpoint: None, .. } => Some(again.clone()),

@@ -1,4 +1,4 @@
-//! Work on repositories of backups between two of its calls.
+//! Operations on backup repositories that are suspended between two calls.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,10 +7,11 @@ use gantry_backup::Work;
 use gantry_model::ids::InstanceUuid;
 use uuid::Uuid;
 
-/// By instance, or by its own id if it has none; with the id of the work.
+/// Keyed by instance, or by the operation's own ID if it has no instance. The value includes that
+/// ID.
 pub(crate) type Resting = BTreeMap<Uuid, (Uuid, Box<dyn Work>)>;
 
-/// They end with the daemon.
+/// The suspended operations. They are lost when the daemon stops.
 #[derive(Default)]
 pub(crate) struct BackupWorks(Mutex<Resting>);
 

@@ -20,7 +20,7 @@ pub(crate) struct Offer {
 #[error("no instance is offered with this secret; its daemon may have restarted")]
 pub(crate) struct UnknownSecret;
 
-/// They end with the daemon; the move then fails.
+/// The open offers. They are lost when the daemon stops, which fails the move.
 #[derive(Default)]
 pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
 

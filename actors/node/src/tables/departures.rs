@@ -1,4 +1,4 @@
-//! Migrations to other nodes, whose work waits here between two of their calls.
+//! Outgoing migrations, whose futures are parked here between two calls.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,26 +11,26 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use tokio::sync::watch;
 
-/// Sends a guest to its new node.
+/// The future that sends a guest to its target node.
 pub(crate) type Work = BoxFuture<'static, Result<(), Fault>>;
 
-/// A guest that is being sent.
+/// A migration in progress.
 struct Leaving {
-    /// Which calls wait for it.
+    /// Identifies the calls that continue this migration.
     call: (RunEpoch, MigrationStage),
     urge: Urge,
     progress: watch::Receiver<Progress>,
-    /// Nothing while a call waits for it.
+    /// `None` while a call is polling the future.
     work: Option<Work>,
 }
 
-/// At most one per guest.
+/// The outgoing migrations, at most one per guest.
 #[derive(Default)]
 pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
 
 impl Departures {
-    /// Continues the work that waits here, or else that of `start`. Returns its progress if it is
-    /// still under way when it is time to report, or to switch to post-copy.
+    /// Continues the parked migration, or begins one with `start`. Returns its progress if it is
+    /// still running when it is time to report or to switch to post-copy.
     pub(crate) async fn advance(
         &self,
         call: &InstanceMigrate,
@@ -82,12 +82,12 @@ impl Departures {
         (start(departure), told)
     }
 
-    /// The guest is to stay. False if it is not being sent.
+    /// Cancels a migration, so that the guest stays here. Returns false if there is none.
     pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
         self.with(|all| all.get(&instance).map(|leaving| leaving.urge.give_up()).is_some())
     }
 
-    /// Nobody waits for it any more.
+    /// Removes a migration, and drops its future outside the lock.
     pub(crate) fn end(&self, instance: InstanceUuid) {
         let ended = self.with(|all| all.remove(&instance));
         drop(ended);

@@ -19,7 +19,7 @@ pub(crate) enum DownloadError {
     Io(#[from] io::Error),
     #[error("{url}: {}", explain_failure(failure, "curl"))]
     Curl {
-        /// Without its query, which may contain a token.
+        /// The URL without its query, which may contain a token.
         url: String,
         failure: CommandError,
     },
@@ -27,8 +27,8 @@ pub(crate) enum DownloadError {
 
 pub(crate) type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
 
-/// A download outlasts the call that begins it, and ends when it is dropped. After a restart of
-/// the daemon it begins again.
+/// The running downloads. A download outlives the call that starts it, and is canceled when it is
+/// dropped. It starts over after a restart of the daemon.
 #[derive(Default)]
 pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
 
@@ -42,7 +42,7 @@ impl Downloads {
     }
 }
 
-/// The program's own words, without its long command line.
+/// Returns the program's own error message, without its long command line.
 pub(crate) fn explain_failure(error: &CommandError, package: &str) -> String {
     match error {
         CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {

@@ -1,4 +1,4 @@
-//! Which other node may read or write the dumps of an export.
+//! Permissions for other nodes to read or write the dumps of an export.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use gantry_runtime::BulkKind;
 use gantry_wire::Access;
 use serde::{Deserialize, Serialize};
 
-/// Which dump a stream carries.
+/// Identifies the dump that a bulk stream carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DumpFile {
     pub(crate) instance: InstanceUuid,
@@ -35,7 +35,7 @@ pub(crate) enum Grant {
 #[error("the node of the export does not expect this dump; its daemon may have restarted")]
 pub(crate) struct NotGranted;
 
-/// They end with the daemon; the job then fails.
+/// The grants, by instance. They are lost when the daemon stops, which fails the job.
 #[derive(Default)]
 pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
 

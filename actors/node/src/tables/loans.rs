@@ -1,4 +1,4 @@
-//! The backups from which guests run during their restore.
+//! NBD exports of the backups that guests run from during a live restore.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use gantry_backup::Lender;
 use gantry_model::ids::InstanceUuid;
 
-/// They end with the daemon. The guest then waits until the job repeats its step.
+/// The exports are lost when the daemon stops. The guest then waits until the job repeats its step.
 #[derive(Default)]
 pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<Lender>>>);
 

@@ -1,4 +1,4 @@
-//! Guests that have the metadata service, and what each is told.
+//! The guests that have the metadata service, and the data that it serves to each.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use gantry_model::config::GuestSpec;
 use gantry_model::config::metadata::Metadata;
 use gantry_model::params::{PrivateParams, SecretParams};
 
-/// What one guest is told.
+/// The data that the metadata service serves to one guest.
 pub(crate) struct Answers {
     pub(crate) metadata: Metadata,
     pub(crate) secret: PrivateParams,
@@ -38,12 +38,12 @@ impl Answers {
     }
 }
 
-/// By the index of their tap, which Linux does not reuse.
+/// The running services, by the interface index of their tap device, which Linux does not reuse.
 #[derive(Default)]
 pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
 
 impl Services {
-    /// False if that tap is served already.
+    /// Registers a service. Returns false if the tap device already has one.
     pub(crate) fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, answers| answers.strong_count() > 0);

@@ -1,7 +1,7 @@
-//! What a node keeps in memory about work that outlasts one call.
+//! In-memory tables for work that outlives a single call.
 //!
-//! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they know neither it nor the handlers
-//! that use them.
+//! [`NodeEnv`](crate::env::NodeEnv) holds these tables, so they must not depend on it or on the
+//! handlers that use them.
 
 pub(crate) mod arrivals;
 pub(crate) mod backups;

@@ -14,7 +14,7 @@ pub(crate) struct NotOffered {
     disk: DiskUuid,
 }
 
-/// For each disk that is offered: to whom, and its device.
+/// Maps each offered disk to the node that may read it, and to its device.
 #[derive(Default)]
 pub(crate) struct Offers(Mutex<BTreeMap<DiskUuid, (NodeUuid, PathBuf)>>);
 

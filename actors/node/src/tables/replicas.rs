@@ -1,4 +1,4 @@
-//! What this node has last told the master about its replicas.
+//! The last report of this node's replicas to the master.
 
 use gantry_model::config::replicas::ReplicaStatus;
 use gantry_model::ids::Revision;
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 /// The node's exchange with the master about its replicas.
 #[derive(Default)]
 pub(crate) struct ReplicaReports {
-    /// Held from an observation to its answer.
+    /// Locked from observing the replicas until the master has answered.
     pub(crate) last: Mutex<LastReport>,
-    /// Told when a call may have started a replica.
+    /// Notified when a call may have started a replica.
     pub(crate) changed: Notify,
 }
 
@@ -19,8 +19,8 @@ pub(crate) struct LastReport {
     pub(crate) revision: Revision,
     /// `None` until a master has answered.
     pub(crate) wants_fencing: Option<bool>,
-    /// What the node saw last.
+    /// The replicas as last observed.
     pub(crate) seen: Vec<ReplicaStatus>,
-    /// When the master took that, if it need not hear it again.
+    /// When the master acknowledged `seen`, unless the report must be repeated.
     pub(crate) acknowledged: Option<Instant>,
 }

@@ -1,8 +1,7 @@
-//! Stops of guests that are under way, and how much time each guest still has.
+//! The guest stops that are in progress, and their deadlines.
 //!
-//! Owned by nobody: the actor of a guest says when a stop begins and ends, the stop asks for its
-//! patience, and whoever wants the guest down sooner shortens it. Deliberately absent: any effect
-//! on a guest.
+//! The guest's actor registers a stop when it begins and ends. The stop takes its deadline from
+//! here, and other requests can shorten that deadline. Nothing here acts on a guest.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,40 +10,40 @@ use std::time::Duration;
 use gantry_hv::{Patience, Urge};
 use gantry_model::ids::InstanceUuid;
 
-/// At most one per guest: its actor makes its calls one after the other.
+/// At most one stop per guest, because the guest's actor runs one call at a time.
 #[derive(Default)]
 pub(crate) struct Stops(Mutex<BTreeMap<InstanceUuid, Urge>>);
 
 impl Stops {
-    /// A stop of this guest is under way from now on. What is wanted of it before it has asked for
-    /// its patience counts, too.
+    /// Registers a stop. From now on it can be shortened or canceled, even before it has taken its
+    /// deadline.
     pub(crate) fn begin(&self, instance: InstanceUuid) {
         self.with(|stops| stops.insert(instance, Urge::default()));
     }
 
-    /// It is over.
+    /// Unregisters a stop.
     pub(crate) fn end(&self, instance: InstanceUuid) {
         self.with(|stops| stops.remove(&instance));
     }
 
-    /// The patience of a stop whose guest may take this long.
+    /// Returns the deadline for a stop that may take up to `timeout`.
     pub(crate) fn patience(&self, instance: InstanceUuid, timeout: Duration) -> Patience {
         self.with(|stops| match stops.get(&instance) {
             Some(urge) => {
                 urge.hurry(timeout);
                 urge.patience()
             }
-            // Whatever stops it is no call of its actor, and nobody can know of it.
+            // The caller is not a call of the guest's actor, so nothing can shorten the deadline.
             None => timeout.into(),
         })
     }
 
-    /// The guest gets no more than this time from now. False if it is not being stopped.
+    /// Shortens the deadline to at most `timeout` from now. Returns false if there is no stop.
     pub(crate) fn hurry(&self, instance: InstanceUuid, timeout: Duration) -> bool {
         self.with(|stops| stops.get(&instance).map(|urge| urge.hurry(timeout)).is_some())
     }
 
-    /// The guest is not waited for any longer. False if it is not being stopped.
+    /// Stops waiting for the guest. Returns false if there is no stop.
     pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
         self.with(|stops| stops.get(&instance).map(Urge::give_up).is_some())
     }

@@ -1,10 +1,11 @@
-//! Guests that were accepted here, and what comes for them: one bulk stream from their old node.
+//! Receives the memory of an incoming guest through a bulk stream from its source node.
 //!
-//! The stream carries what the hypervisor of the old node writes, and the hypervisor of this node
-//! reads it. Only the node that the master has named may open it, and only once. If the daemon
-//! restarts, it awaits nobody any more: the migration fails, and the guest stays where it is.
-//! With post-copy the stream carries both directions, and the old node may open further ones.
-//! Deliberately absent: whether the guest may execute here. That is for the master to say.
+//! The stream carries the source hypervisor's output to this node's hypervisor. Only the node that
+//! the master has named may open it, and only once. A restarted daemon expects no migrations, so
+//! the migration fails and the guest stays where it is. With post-copy the stream is bidirectional,
+//! and the source node may open further streams.
+//!
+//! The master, not this module, decides whether the guest may run here.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::env::NodeEnv;
 use crate::tables::arrivals::{Arrival, Coming};
 use crate::transfer::tunnel::{Tunnels, post_copy, tunnel};
 
-/// The memory of a guest on its way to another node.
+/// The bulk stream for the memory of a migrating guest.
 pub(crate) struct GuestMemory;
 
 impl BulkKind for GuestMemory {
@@ -27,7 +28,7 @@ impl BulkKind for GuestMemory {
     type Header = Coming;
 }
 
-/// The memory of a guest that may begin before it is complete, and its requests for pages.
+/// The bulk stream for post-copy: memory in one direction, and page requests in the other.
 pub(crate) struct GuestPages;
 
 impl BulkKind for GuestPages {
@@ -36,8 +37,8 @@ impl BulkKind for GuestPages {
     type Header = Coming;
 }
 
-/// What the hypervisor of another node writes to one disk of a guest that is awaited, and the
-/// answers.
+/// The bulk stream for the source hypervisor's writes to one disk of an incoming guest, and the
+/// replies.
 pub(crate) struct GuestDisk;
 
 impl BulkKind for GuestDisk {
@@ -46,7 +47,7 @@ impl BulkKind for GuestDisk {
     type Header = Coming;
 }
 
-/// Why what came did not reach the hypervisor.
+/// Why incoming data did not reach the hypervisor.
 #[derive(Debug, thiserror::Error)]
 enum ReceiveError {
     #[error("the hypervisor did not accept the data")]
@@ -57,10 +58,10 @@ enum ReceiveError {
     Socket(#[from] std::io::Error),
 }
 
-/// Hands on what comes for a guest, until its old node has sent everything.
+/// Forwards a guest's memory to the hypervisor until the source node has sent everything.
 pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkStream) {
     let instance = coming.instance;
-    // Another one may have been faster.
+    // Another stream may have claimed the migration first.
     let Some(arrival) = env.arrivals.take(instance) else { return };
     let Some(endpoint) = &arrival.endpoint else { return };
     let received = hand_on(endpoint, &mut stream).await;
@@ -69,7 +70,7 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkS
     };
     tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
     if let Some(why) = last_words(&env, &arrival, coming).await {
-        // For the log of the job. If it cannot be sent, the old node knows that it failed.
+        // The reason is for the job log. Without it, the source node still notices the failure.
         let sent = stream.writer.write(why.into_bytes().into()).await;
         if sent.is_ok() {
             let _known_anyway = stream.writer.finish().await;
@@ -77,7 +78,7 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkS
     }
 }
 
-/// Connects a stream of post-copy to the hypervisor.
+/// Connects a post-copy stream to the hypervisor.
 pub(crate) fn receive_pages(env: &NodeEnv, coming: Coming, stream: BulkStream) {
     let Some(arrival) = env.arrivals.take(coming.instance) else { return };
     let hypervisors = env.hypervisors.clone();
@@ -101,13 +102,13 @@ async fn hand_on(endpoint: &Endpoint, stream: &mut BulkStream) -> Result<(), Rec
     Ok(socket.shutdown().await?)
 }
 
-/// What the hypervisor has said of a guest that has ended instead of taking its memory.
+/// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
 async fn last_words(env: &NodeEnv, arrival: &Arrival, coming: Coming) -> Option<String> {
     let hypervisor = env.hypervisors.get(arrival.hypervisor).ok()?;
     if !matches!(hypervisor.query(coming.instance).await, Ok(None)) {
         return None;
     }
-    // Nothing is there that could execute, so this only asks.
+    // There is no guest that could run, so `resume` only fetches the error.
     let moves = hypervisor.capabilities().live_migration?;
     let error = moves.resume(coming.instance, coming.epoch).await.err()?;
     Some(ErrorChain(&error).to_string())

@@ -1,10 +1,9 @@
-//! Guests that are being sent to other nodes.
+//! Sends the memory of a migrating guest to its target node.
 //!
-//! A migration may take hours, and its call returns now and then to say how far it is. Between two
-//! calls the work waits in [`crate::tables::departures`]. If it is dropped, the connection to the
-//! other node ends, and with it the migration: the guest stays. Only the connection of post-copy
-//! outlasts it, because the guest needs that between the calls too. Deliberately absent: what
-//! happens on the other node.
+//! A migration may take hours, so its call returns periodically to report progress. Between two
+//! calls the future is parked in [`crate::tables::departures`]. Dropping the future closes the
+//! connection and ends the migration, and the guest stays here. Only a post-copy connection
+//! outlives the future, because the guest needs it between calls too.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,18 +27,18 @@ use crate::tables::departures::Work;
 use crate::transfer::incoming::{GuestMemory, GuestPages};
 use crate::transfer::tunnel::{Tunnels, post_copy};
 
-/// Bytes taken from a hypervisor at once. Lower costs a system call more often; higher is memory
-/// for each guest that moves.
+/// How many bytes are read from a hypervisor at once. Lower costs more system calls; higher costs
+/// more memory per migration.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// How long the other node may take to say why it does not take a guest. Its hypervisor has to end
-/// first; higher delays the report of a failure where it says nothing.
+/// How long the target node may take to report why it rejects a guest; its hypervisor has to exit
+/// first. Higher delays the report of a failure when the node sends no reason.
 const REASON_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Most that is read of that reason.
+/// The most bytes of that reason that are read.
 const REASON_BYTES_MAX: usize = 4096;
 
-/// Sends a guest, or continues with that. Returns its progress if it is still under way.
+/// Starts or continues a migration. Returns its progress if it is still running.
 pub(crate) async fn send(
     env: &NodeEnv,
     call: &InstanceMigrate,
@@ -57,7 +56,7 @@ pub(crate) async fn send(
     env.departures.advance(call, start).await
 }
 
-/// The way to the node that has accepted a guest: a socket for the hypervisor, and a bulk stream.
+/// The migration channel to the target node: a socket for the hypervisor, and a bulk stream.
 struct LinkPassage {
     tunnels: Tunnels,
     call: InstanceMigrate,
@@ -85,7 +84,7 @@ impl Passage for LinkPassage {
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
             let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(opened) = opened {
-                // Whoever carries lives as long as this does.
+                // The receiver lives as long as this channel, so sending cannot fail.
                 let _carried = opened.send((ours, stream));
             }
             Ok(theirs)
@@ -94,7 +93,7 @@ impl Passage for LinkPassage {
     }
 }
 
-/// The last stage of post-copy.
+/// Runs the last stage of post-copy, which sends the remaining memory.
 async fn finish(
     hypervisor: Arc<dyn Hypervisor>,
     departure: Departure,
@@ -105,7 +104,7 @@ async fn finish(
     sent.await.map_err(|error| guest_fault(&error, &attempted))
 }
 
-/// Sends a guest. The other node is told that this was all only if the hypervisor says so.
+/// Sends a guest. The stream is finished cleanly only if the hypervisor reports success.
 async fn depart(
     hypervisor: Arc<dyn Hypervisor>,
     departure: Departure,
@@ -121,14 +120,14 @@ async fn depart(
     let (failed, has_failed) = oneshot::channel();
     let migrate = async move {
         let sent = moves.migrate(departure, &passage).await;
-        // If it needed no way, nobody opens one any more.
+        // If the hypervisor never opened the channel, dropping it ends the forwarding.
         drop(passage);
         if sent.is_err() {
             let _carrying = failed.send(());
         }
         sent
     };
-    // A hypervisor that hangs never closes its end.
+    // A hung hypervisor never closes its socket, so stop forwarding soon after a failure.
     let carry = async move {
         let too_late = async {
             match has_failed.await {
@@ -145,15 +144,15 @@ async fn depart(
     let (sent, carried) = tokio::join!(migrate, carry);
     match (sent, carried) {
         (Ok(()), Ok(stream)) => {
-            // The guest stands still, and the acknowledgement may be delayed. The new node waits
-            // for the data anyway.
+            // Finish in the background: the guest is paused, and the acknowledgement may be
+            // delayed. The target node waits for the data anyway.
             if let Some(mut stream) = stream {
                 tunnels.keep_open(async move { Ok(stream.writer.finish().await?) });
             }
             Ok(())
         }
         (Ok(()), Err(why)) => {
-            // The new node is asked, and will say that the guest has not arrived.
+            // The master asks the target node, which will report that the guest has not arrived.
             tracing::warn!(%instance, %why, "not all of a guest's memory was sent");
             Ok(())
         }
@@ -171,18 +170,18 @@ async fn depart(
 /// Why the memory of a guest did not reach the other node.
 #[derive(Debug, thiserror::Error)]
 enum CarryError {
-    /// It could not be read from the hypervisor.
+    /// Reading from the hypervisor failed.
     #[error(transparent)]
     Read(std::io::Error),
-    /// The transfer has ended, and the other node gave no reason.
+    /// The stream was closed, and the other node gave no reason.
     #[error(transparent)]
     Write(BulkError),
-    /// The other node has ended the transfer with this text.
+    /// The other node closed the stream with this reason.
     #[error("{reason}")]
     RefusedByPeer { reason: String },
 }
 
-/// Carries what a hypervisor writes to the other node until it has closed its end.
+/// Forwards the hypervisor's output to the other node until the hypervisor closes its socket.
 async fn carry(
     way: oneshot::Receiver<(UnixStream, BulkStream)>,
 ) -> Result<Option<BulkStream>, CarryError> {
@@ -195,7 +194,7 @@ async fn carry(
             Err(error) => return Err(CarryError::Read(error)),
         }
         if let Err(error) = stream.writer.write(piece.into()).await {
-            // The hypervisor hears of it at once.
+            // Close the socket first, so that the hypervisor notices the failure at once.
             drop(socket);
             let reason = tokio::time::timeout(REASON_TIME_MAX, reason(stream)).await;
             let reason = reason.unwrap_or_default();
@@ -208,7 +207,7 @@ async fn carry(
     }
 }
 
-/// What the other node says.
+/// Reads the other node's reason for closing the stream.
 async fn reason(mut stream: BulkStream) -> String {
     let mut said = Vec::new();
     while let Ok(Some(bytes)) = stream.reader.read().await

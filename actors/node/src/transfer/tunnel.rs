@@ -1,5 +1,5 @@
-//! A connection between the hypervisors of two nodes, in both directions, over a bulk stream. The
-//! daemons do not look inside.
+//! A bidirectional tunnel between the hypervisors of two nodes, over a bulk stream. The daemons do
+//! not inspect the data.
 
 use std::error::Error;
 use std::sync::Weak;
@@ -17,12 +17,12 @@ use crate::env::NodeEnv;
 use crate::tables::arrivals::Coming;
 use crate::tasks::TaskSpawner;
 
-/// Bytes taken from a hypervisor at once. Lower costs more system calls.
+/// How many bytes are read from a hypervisor at once. Lower costs more system calls.
 const PIECE_BYTES: usize = 128 * 1024;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Carries bytes in both directions until one side ends. The hypervisors then see their sockets
+/// Forwards bytes in both directions until one side closes. Both hypervisors then see their sockets
 /// close.
 pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
     let BulkStream { mut writer, mut reader } = stream;
@@ -37,7 +37,7 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
         }
     };
     let inward = async {
-        // Either direction may be idle for any time.
+        // Either direction may be idle indefinitely.
         while let Some(bytes) = reader.wait().await? {
             to.write_all(&bytes).await?;
         }
@@ -46,7 +46,7 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
     tokio::select! { biased; ended = inward => ended, ended = outward => ended }
 }
 
-/// What a tunnel needs of its node.
+/// Opens tunnels, and keeps them running in the background.
 #[derive(Clone)]
 pub(crate) struct Tunnels {
     pub(crate) link: Option<Weak<dyn Link>>,
@@ -58,7 +58,7 @@ impl Tunnels {
         Self { link: env.link.get().cloned(), tasks: env.tasks.get().cloned() }
     }
 
-    /// A tunnel outlasts the call that opens it. If it cannot be started, its socket closes.
+    /// Runs a tunnel that outlives the call that opened it. If it cannot start, its socket closes.
     pub(crate) fn keep_open(
         &self,
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
@@ -74,7 +74,7 @@ impl Tunnels {
         }
     }
 
-    /// Opens one to the node that has accepted a guest, and returns the hypervisor's end.
+    /// Opens a tunnel to the node that has accepted a guest, and returns the hypervisor's end.
     pub(crate) async fn open<Kind: BulkKind<Header = Coming>>(
         &self,
         node: NodeUuid,
@@ -83,14 +83,15 @@ impl Tunnels {
     ) -> Result<UnixStream, Failure> {
         let stream = connect::<Kind>(self.link.as_ref(), node, address, &coming).await?;
         let (ours, theirs) = UnixStream::pair()?;
-        // A socket belongs to the thread that has registered it.
+        // A tokio socket is tied to the thread that registered it, so register it again in the
+        // task.
         let ours = ours.into_std()?;
         self.keep_open(async move { tunnel(UnixStream::from_std(ours)?, stream).await });
         Ok(theirs)
     }
 }
 
-/// Post-copy, or why this hypervisor has none.
+/// Returns the hypervisor's post-copy support, or `Unsupported`.
 pub(crate) fn post_copy(hypervisor: &dyn Hypervisor) -> Result<&dyn PostCopy, HvError> {
     let found = hypervisor.capabilities().live_migration.and_then(|moves| moves.post_copy());
     found.ok_or(HvError::Unsupported { kind: hypervisor.kind(), what: "migrate with post-copy" })

@@ -1,4 +1,4 @@
-//! Programs that choose nodes.
+//! Tests of running iallocators.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;

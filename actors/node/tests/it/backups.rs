@@ -1,4 +1,4 @@
-//! Work on a repository that rests between calls.
+//! Tests of backup operations that are suspended between calls.
 
 use gantry_model::config::backups::BackupId;
 use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup, NodeBackup};

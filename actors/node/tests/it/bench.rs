@@ -1,4 +1,4 @@
-//! A node on a simulated platform, in a world that survives it.
+//! The test fixture: a node agent on a simulated platform, with guests and disks that outlive it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,16 +48,16 @@ use crate::oob::Management;
 pub(crate) const NODE: NodeUuid = NodeUuid(Uuid::from_u128(0xa));
 pub(crate) const WEB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0x1));
 
-/// What outlives every agent.
+/// The state that survives restarts of the agent.
 pub(crate) struct Bench {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) world: FakeWorld,
     pub(crate) store: FakeStore,
-    /// How the disk of the instance is stored.
+    /// The disk template of the instance.
     pub(crate) template: DiskTemplate,
     pub(crate) membership: FakeMembership,
     pub(crate) leader: Leader,
-    /// Of another machine.
+    /// The out-of-band management of another machine.
     pub(crate) management: Management,
     pub(crate) scripts: FakeScripts,
     /// The disk of the journal, if it is not a file in `dir`.
@@ -102,7 +102,7 @@ impl Bench {
         self.dir.path().join("shared")
     }
 
-    /// Where the disk of the only instance is, if it is a file.
+    /// The path of the only instance's disk, if it is a file.
     pub(crate) fn disk_path(&self) -> PathBuf {
         let directory = match self.template {
             DiskTemplate::SharedFile => self.shared_dir(),
@@ -116,7 +116,7 @@ impl Bench {
         self.boot_with(|_| CrashPoints::none()).await
     }
 
-    /// Starts the agent with a crash point, which gets its power switch.
+    /// Starts the agent with crash points. `crash` gets the simulated node, to cut its power.
     pub(crate) async fn boot_with(&self, crash: impl FnOnce(SimNode) -> CrashPoints) -> Node {
         let boot = self.boots.fetch_add(1, Ordering::Relaxed);
         let platform = Platform::simulated(boot);
@@ -170,14 +170,14 @@ impl Bench {
         }
     }
 
-    /// Nothing was done twice.
+    /// Asserts that no effect happened twice.
     pub(crate) async fn assert_no_violation(&self) {
         let guests = self.world.violations().await.expect("readable");
         let disks = self.store.violations().await.expect("readable");
         assert_eq!((guests, disks), (Vec::new(), Vec::new()));
     }
 
-    /// Epochs of the guests that exist.
+    /// The epochs of the existing guests.
     pub(crate) async fn running(&self) -> Vec<RunEpoch> {
         let running = self.world.running().await.expect("readable");
         running.iter().map(|guest| guest.epoch).collect()
@@ -195,17 +195,17 @@ impl Node {
         asked.ask(message.clone(), message.call.timeout()).await
     }
 
-    /// A call that must succeed.
+    /// Sends a call that must succeed.
     pub(crate) async fn done(&self, message: &CallNode) -> CallOutcome {
         self.call(message).await.expect("answered").expect("done")
     }
 
-    /// A call that must be refused or fail.
+    /// Sends a call that must be refused or fail.
     pub(crate) async fn failed(&self, message: &CallNode) -> Fault {
         self.call(message).await.expect("answered").expect_err("failed")
     }
 
-    /// Asks the node or a guest something else.
+    /// Sends any other message to an actor of the node.
     pub(crate) async fn ask<M: Message>(
         &self,
         path: gantry_wire::ActorPath,
@@ -215,7 +215,7 @@ impl Node {
         asked.ask(message, Duration::from_secs(60)).await.expect("answered")
     }
 
-    /// Power off, for the agent only: its guests live on.
+    /// Crashes the agent. Its guests keep running.
     pub(crate) async fn crash(self) {
         self.sim.crash();
         drop(self);
@@ -224,7 +224,7 @@ impl Node {
     }
 }
 
-/// Waits for a condition of the world, at most an hour of simulated time.
+/// Waits for a condition, for at most an hour of simulated time.
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..36_000 {
         if holds() {
@@ -235,27 +235,27 @@ pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     panic!("never: {what}");
 }
 
-/// The authority of which its certificates are.
+/// The CA that issues the node's certificates.
 pub(crate) const AUTHORITY: &str = "authority";
 
-/// A membership in memory.
+/// An in-memory [`Membership`].
 #[derive(Clone, Default)]
 pub(crate) struct FakeMembership {
     forgotten: Arc<AtomicU64>,
     renewed: Arc<AtomicU64>,
     pub(crate) believed: Arc<Mutex<String>>,
-    /// The next one panics.
+    /// Makes the next `forget` panic.
     pub(crate) panics: Arc<AtomicBool>,
     pub(crate) has_left: Arc<AtomicBool>,
 }
 
 impl FakeMembership {
-    /// How often its certificate was renewed.
+    /// How many times the certificate was renewed.
     pub(crate) fn times_renewed(&self) -> u64 {
         self.renewed.load(Ordering::Relaxed)
     }
 
-    /// How often it was forgotten.
+    /// How many times the identity was deleted.
     pub(crate) fn times_forgotten(&self) -> u64 {
         self.forgotten.load(Ordering::Relaxed)
     }
@@ -302,7 +302,7 @@ impl Membership for FakeMembership {
     }
 }
 
-/// The picture that the leader has.
+/// The leader's observed state of the node.
 #[derive(Debug, Default)]
 pub(crate) struct Picture {
     pub(crate) boot: Option<BootId>,
@@ -312,15 +312,15 @@ pub(crate) struct Picture {
     pub(crate) unreadable: Vec<UnreadableGuest>,
     /// Every event that was applied.
     pub(crate) applied: Vec<ReportEvent>,
-    /// Whether it can act as a master.
+    /// Whether the leader can act as the master.
     pub(crate) leads: bool,
-    /// What was done past it, as the node told last.
+    /// The local overrides that the node last reported.
     pub(crate) acts: Vec<LocalAct>,
-    /// Instances that are at home elsewhere.
+    /// Instances that belong to another node.
     pub(crate) elsewhere: Vec<InstanceUuid>,
 }
 
-/// `/cluster`, as far as reports go.
+/// A fake `/cluster` actor that handles only the node's reports.
 #[derive(Clone, Default)]
 pub(crate) struct Leader(pub(crate) Arc<Mutex<Picture>>);
 
@@ -329,7 +329,7 @@ impl Leader {
         look(&mut self.0.lock().expect("no panic inside"))
     }
 
-    /// Epoch of a guest in the picture.
+    /// The epoch of a guest in the observed state.
     pub(crate) fn epoch(&self, instance: InstanceUuid) -> Option<RunEpoch> {
         self.see(|picture| picture.guests.get(&instance).map(|report| report.epoch))
     }
@@ -441,7 +441,7 @@ pub(crate) fn step(seq: u32) -> StepId {
     StepId { job: JobId(1), op_idx: 0, seq, direction: Direction::Act }
 }
 
-/// A call in reign 1, attempt 1.
+/// A call in master term 1, attempt 1.
 pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
     CallNode {
         step: step(seq),
@@ -453,7 +453,7 @@ pub(crate) fn message(seq: u32, call: impl Into<NodeCall>) -> CallNode {
     }
 }
 
-/// The same call, sent by the next placement of the job.
+/// The same call, resent by the job's next attempt in the next master term.
 pub(crate) fn sent_again(message: &CallNode) -> CallNode {
     CallNode { reign: message.reign.next(), attempt: message.attempt.next(), ..message.clone() }
 }
@@ -484,7 +484,7 @@ pub(crate) fn grown(bench: &Bench) -> Volume {
     Volume { size: MiB(3), ..disk(bench) }
 }
 
-/// A disk of which only one replica is on this node.
+/// A mirrored disk with one replica on this node.
 pub(crate) fn replica() -> Volume {
     Volume {
         uuid: DiskUuid(Uuid::from_u128(0xd2)),
@@ -555,13 +555,13 @@ pub(crate) fn migrate() -> InstanceMigrate {
     }
 }
 
-/// Runs the scripts around starts.
+/// A call that runs the `instance-start` hooks.
 pub(crate) fn hooks(phase: HookPhase) -> NodeRunHooks {
     let env = BTreeMap::from([("GANETI_INSTANCE_NAME".to_owned(), "web1".to_owned())]);
     NodeRunHooks { hook: "instance-start".to_owned(), phase, env, time: HOOKS_TIME }
 }
 
-/// Makes the disk of one that has another name.
+/// A call that renames `<path>.old` to the instance's disk.
 pub(crate) fn rename(bench: &Bench) -> DiskRename {
     let disk = disk(bench);
     let old = |path: &String| format!("{path}.old");

@@ -1,4 +1,4 @@
-//! Node calls without crashes: repetition, fencing, order, refusals.
+//! Tests of node calls without crashes: repetition, fencing, ordering and refusals.
 
 use std::time::Duration;
 
@@ -27,14 +27,14 @@ fn each_call_repeated_gives_the_recorded_result() {
     simulate(async {
         let bench = Bench::new();
         let node = bench.boot().await;
-        // In this order each has something to do. Each is a job of its own, under a new reign.
+        // In this order every call has something to do. Each is its own job, in a new master term.
         for (number, call) in (1..).zip(every_call(&bench)) {
             let mut call = CallNode { reign: ReignId(2 * number), ..message(0, call) };
             call.step.job = JobId(number);
             let first = node.call(&call).await.expect("answered");
             let again = node.call(&sent_again(&call)).await.expect("answered");
             assert_eq!(first, again, "{}", call.call.wire_name());
-            // It must work when the journal, which knows the reign, cannot be written.
+            // A power cycle is not fenced: it must work even if the journal cannot be written.
             if matches!(call.call, NodeCall::NodePowerCycle(_)) {
                 continue;
             }
@@ -74,7 +74,7 @@ fn an_older_reign_and_an_older_attempt_are_refused() {
         for stale in [old_reign, old_attempt] {
             assert_eq!(node.failed(&stale).await.code, FaultCode::StaleToken);
         }
-        // It holds after a restart, and for the other actors of the node.
+        // The fence survives a restart, and applies to the node's other actors too.
         node.crash().await;
         let node = bench.boot().await;
         assert_eq!(node.failed(&message(2, start(1))).await.code, FaultCode::StaleToken);
@@ -251,7 +251,7 @@ fn a_panic_in_a_backend_is_an_unknown_outcome_and_is_found_out() {
         let call = message(1, start(1));
         let lost = node.call(&call).await.expect_err("the actor failed");
         assert!(matches!(&lost, AskError::Unknown(why) if why.contains("on purpose")), "{lost:?}");
-        // The actor is made again; the effect is there and is not repeated.
+        // The actor is restarted. The effect has happened, and is not repeated.
         node.done(&call).await;
         assert_eq!(bench.running().await, [RunEpoch(1)]);
         bench.assert_no_violation().await;

@@ -1,4 +1,4 @@
-//! Consoles by message.
+//! Tests of reading and writing consoles through messages.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn read(node: &Node, offset: u64, wait_ms: u64) -> ConsoleChunk {
     node.ask(instance_path(WEB1), read).await.expect("readable")
 }
 
-/// Reads on from `offset` until the text is there; the next offset.
+/// Reads from `offset` until `text` appears, and returns the next offset.
 async fn read_until(node: &Node, mut offset: u64, text: &str) -> u64 {
     let mut seen = String::new();
     while !seen.contains(text) {

@@ -1,4 +1,4 @@
-//! Every call, with the agent dying at every point of it: right in the end, and nothing doubled.
+//! Crashes the agent at every point of every call, and checks that each effect happens once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ async fn with_disk_and_guest(bench: &Bench, node: &Node) {
     node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
 }
 
-/// An empty disk, and another one with an image.
+/// Creates an empty disk, and a source disk with an image.
 async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
     let image = bench.image().display().to_string();
     let write = DiskWriteImage { disk: from.clone(), image };
@@ -57,7 +57,7 @@ async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
     }
 }
 
-/// Makes the world such that the call has something to do.
+/// Sets up the guests and disks so that the call has something to do.
 async fn prepare(bench: &Bench, call: &NodeCall) {
     let node = bench.boot().await;
     match call {
@@ -129,7 +129,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
     node.crash().await;
 }
 
-/// The effect of the call is in the world, once.
+/// Asserts that the call's effect has happened exactly once.
 async fn assert_effect(bench: &Bench, call: &NodeCall) {
     match call {
         NodeCall::DiskCreate(_)
@@ -184,7 +184,7 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             let base = bench.disk_path().ancestors().nth(2).expect("is deep").join(".snapshots");
             assert!(base.join(format!("{}/{}", call.disks[0].uuid, call.snapshot)).is_file());
         }
-        // The fake hypervisor copies nothing; the tests of the processes kill real daemons.
+        // The fake hypervisor copies nothing. The process tests cover this with real daemons.
         NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
         NodeCall::NodeLeave(_) => assert_eq!(bench.membership.times_forgotten(), 1),
         NodeCall::NodeTrust(call) => {
@@ -201,12 +201,12 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
     bench.assert_no_violation().await;
 }
 
-/// A step of the same job that is none of the test.
+/// A setup step of the same job, distinct from the step under test.
 fn other_step() -> StepId {
     StepId { op_idx: 1, ..step(0) }
 }
 
-/// Where there are guests, and whether they execute.
+/// The node of each guest, and whether the guest is executing.
 async fn executing(bench: &Bench) -> Vec<(&'static str, bool)> {
     let found = bench.world.running().await.expect("readable").into_iter();
     let named =
@@ -257,7 +257,8 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     prepare(&bench, &call).await;
     let first = message(1, call.clone());
     if matches!(call, NodeCall::NodePowerCycle(_)) {
-        // It has no journal. Its boot is over, as after the reset, so nothing happens.
+        // This call is not journaled. Its boot ID is outdated, as after a reset, so nothing
+        // happens.
         let answer = bench.boot().await.call(&first).await.expect("answered");
         return assert_eq!(answer.expect("done").notes, ["the machine has booted since"]);
     }
@@ -271,7 +272,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     let node = bench.boot().await;
     let again = sent_again(&first);
     let answer = node.call(&again).await.expect("answered");
-    // What a script has done, if it has run, nobody knows: it does not run again.
+    // Gantry cannot tell what an interrupted script has done, so it does not run it again.
     let lost = matches!(at, CrashAt::AfterIntent | CrashAt::AfterEffect);
     if lost && matches!(call, NodeCall::NodeRunHooks(_)) {
         let code = answer.clone().expect_err("not known").code;
@@ -298,7 +299,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
         answer.clone().expect("done");
         assert_effect(&bench, &call).await;
     }
-    // A third sending gets the recorded answer.
+    // A third send gets the recorded answer.
     assert_eq!(node.call(&again).await.expect("answered"), answer);
     bench.assert_no_violation().await;
     assert_result_is_known(&node, &again, &answer).await;
@@ -384,7 +385,7 @@ crash_tests! {
     storage_repair = "storage.repair";
 }
 
-/// Hangs at this point of this effect, as an agent that is about to die does.
+/// Hangs at this point of this effect, like an agent that is about to crash.
 fn hang_at<E: PartialEq + Copy + Send + Sync + 'static>(
     effect: E,
     point: CrashPoint,
@@ -456,7 +457,7 @@ fn an_effect_that_was_undone_is_not_done_again() {
         node.call(&create).await.expect_err("the agent died");
         node.crash().await;
 
-        // The job unwinds under a new reign without asking for the first step again.
+        // The job rolls back in a new master term, without resending the first step.
         let node = bench.boot().await;
         let mut undo = sent_again(&message(1, DiskRemove { disk: disk(&bench) }));
         undo.step.direction = gantry_model::jobs::steps::Direction::Undo;

@@ -1,4 +1,4 @@
-//! The disk of the journal fails while the rest of the node works.
+//! Tests in which the journal's disk fails while the rest of the node works.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
@@ -50,7 +50,7 @@ fn an_effect_whose_result_cannot_be_recorded_is_never_called_failed() {
         let lost = node.call(&call).await.expect_err("not recorded");
         assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
         assert_eq!(bench.running().await, [RunEpoch(1)]);
-        // Sent again while the disk is still broken, it is still unknown.
+        // While the disk is still broken, resending the call leaves the outcome unknown.
         let lost = node.call(&call).await.expect_err("not readable");
         assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
         disk.fail_sync(false);

@@ -1,4 +1,4 @@
-//! One of each node call.
+//! One example of each node call.
 
 use gantry_model::config::{MirrorRole, Volume};
 use gantry_model::hooks::HookPhase;
@@ -19,7 +19,7 @@ pub(crate) fn original(bench: &Bench) -> Volume {
     Volume { uuid, location: rename(bench).from, ..disk(bench) }
 }
 
-/// From a node that this one has no link to.
+/// A fetch from a node that this node has no link to.
 fn fetch(bench: &Bench) -> DiskFetch {
     let disk = disk(bench);
     let from = original(bench).uuid;
@@ -44,7 +44,7 @@ pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapsho
     InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(bench)], action }
 }
 
-/// Every call there is, each in its own test; a new one in the table must be added here.
+/// One example of every call. A new call in the model's table must be added here.
 pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     let image = bench.image().display().to_string();
     let hypervisor = HypervisorKind::Fake;
@@ -110,7 +110,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     calls
 }
 
-/// Snapshots need LVM, which the lab has.
+/// A capture without disks, because snapshots need LVM, which only the lab tests have.
 fn capture() -> gantry_model::rpc::calls::InstanceCapture {
     let hypervisor = HypervisorKind::Fake;
     let disks = Vec::new();

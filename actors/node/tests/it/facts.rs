@@ -1,4 +1,4 @@
-//! Facts, and the list of actors.
+//! Tests of fact queries, and of the queries that list a node's actors and links.
 
 use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::errors::FaultCode;
@@ -72,7 +72,7 @@ fn file_storage_and_images_are_looked_at() {
             let directory = directory.display().to_string();
             let free = ask(&node, room(&directory, shared)).await;
             assert!(matches!(free, Fact::StorageRoom { free } if free > MiB(0)), "{free:?}");
-            // Whose directory it is, is not guessed.
+            // A directory is refused for the other template.
             assert!(reason(ask(&node, room(&directory, !shared)).await).contains(&directory));
         }
         assert!(reason(ask(&node, room("/etc", false)).await).contains("/etc"));

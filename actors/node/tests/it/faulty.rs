@@ -1,4 +1,4 @@
-//! A disk in memory that can be full, refuse to flush, and lose what was not flushed.
+//! An in-memory disk that can be full, fail to flush, and lose unflushed data.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -10,13 +10,13 @@ use redb::StorageBackend;
 struct Platter {
     /// What survives a power cut.
     flushed: Vec<u8>,
-    /// What reads give.
+    /// What reads return.
     present: Vec<u8>,
     bytes_max: Option<u64>,
     sync_fails: bool,
 }
 
-/// Shared by all who open it, one after the other.
+/// Clones share the contents, so the data survives reopening.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FaultyDisk(Arc<Mutex<Platter>>);
 
@@ -29,13 +29,13 @@ impl FaultyDisk {
         )
     }
 
-    /// What was not flushed is gone.
+    /// Discards everything that was not flushed.
     pub(crate) fn cut_power(&self) {
         let mut platter = self.0.lock().expect("no panic inside");
         platter.present = platter.flushed.clone();
     }
 
-    /// No byte more than there are now, and none where there was none; `false` gives room again.
+    /// Makes the disk refuse to grow beyond its current size; `false` lifts the limit.
     pub(crate) fn set_full(&self, full: bool) {
         let mut platter = self.0.lock().expect("no panic inside");
         platter.bytes_max = full.then_some(platter.present.len() as u64);

@@ -1,4 +1,4 @@
-//! The node's guests: adopted, followed, reported.
+//! Tests of how the node agent adopts, monitors and reports its guests.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn a_guest_that_ended_while_the_agent_was_away_is_not_reported() {
     });
 }
 
-/// What a later full list or a new agent must not take for an end.
+/// Neither a later full listing nor a restarted agent may conclude that the guest has stopped.
 #[test]
 fn a_guest_whose_record_is_unreadable_is_named_and_never_taken_for_gone() {
     simulate(async {
@@ -84,7 +84,7 @@ fn a_guest_that_dies_is_reported_at_once() {
         node.done(&message(1, start(1))).await;
         eventually("it is reported", || bench.leader.epoch(WEB1).is_some()).await;
         bench.world.die(WEB1).await.expect("dies");
-        // Far below the interval of lists and measurements.
+        // Much shorter than the intervals of full listings and measurements.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(bench.leader.epoch(WEB1), None);
     });
@@ -101,7 +101,7 @@ fn a_guest_that_shuts_itself_down_is_told_apart_from_one_that_dies() {
         let state =
             || bench.leader.see(|picture| picture.guests.get(&WEB1).map(|guest| guest.state));
         eventually("it is told", || state() == Some(GuestState::Shutdown)).await;
-        // Longer than the interval of lists: that it is not there any more changes nothing.
+        // Longer than the listing interval: the state stays although the guest is no longer listed.
         tokio::time::sleep(Duration::from_secs(180)).await;
         assert_eq!(state(), Some(GuestState::Shutdown));
         node.done(&message(2, start(2))).await;
@@ -136,7 +136,7 @@ fn the_actor_of_a_guest_lives_as_long_as_the_guest() {
         bench.world.die(WEB1).await.expect("dies");
         let ended = || !node.system.is_live(&instance_path(WEB1));
         eventually("it is passivated", ended).await;
-        // The next start makes it again.
+        // The next start spawns the actor again.
         node.done(&message(2, start(2))).await;
         assert!(node.system.is_live(&instance_path(WEB1)));
     });

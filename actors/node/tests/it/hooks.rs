@@ -1,4 +1,4 @@
-//! Scripts of operators, as real processes.
+//! Tests that run hook scripts as real processes.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;

@@ -1,4 +1,4 @@
-//! The intent journal against real files and a faulty disk.
+//! Tests of the intent journal on real files and on a faulty disk.
 
 use std::sync::{Arc, Barrier};
 
@@ -207,7 +207,7 @@ fn settled_jobs_are_forgotten_and_never_begin_again() {
 fn it_is_known_how_far_the_log_had_come() {
     let (_dir, journal) = journal();
     assert_eq!(journal.revision().expect("reads"), Revision(0));
-    // A reign is the revision at which it began.
+    // A master term is identified by the revision at which it began.
     journal.begin(&delay(step(1, 0), 10), NOW).expect("new");
     assert_eq!(journal.revision().expect("reads"), Revision(5));
     let call = CallNode { revision: Revision(40), ..delay(step(1, 1), 10) };
@@ -276,7 +276,7 @@ fn what_was_answered_survives_a_power_cut() {
         let call = delay(step(1, round), 10);
         assert_eq!(journal.begin(&call, NOW).expect("new"), Begin::New);
         journal.finish(call.step, &done(&round.to_string())).expect("recorded");
-        // Not dropped: closing the file in order is what a power cut does not do.
+        // Leak the journal: a power cut does not close the file cleanly.
         std::mem::forget(journal);
         disk.cut_power();
     }

@@ -1,4 +1,4 @@
-//! The break-glass desk: guests of one node, past the master.
+//! Tests of the local override, which starts and stops a node's guests without the master.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ReignId, RunEpoch};
@@ -109,7 +109,7 @@ fn a_master_that_can_act_is_not_passed_by_unless_that_is_forced() {
     });
 }
 
-/// What was done stands on the node's own disk.
+/// The node records its local actions on its own disk.
 #[test]
 fn what_was_done_is_told_to_a_master_that_comes_later() {
     simulate(async {
@@ -139,7 +139,7 @@ fn an_instance_that_has_left_the_node_is_forgotten() {
         node.done(&message(1, start(1))).await;
         node.done(&message(2, stop(0))).await;
         bench.leader.see(|picture| picture.elsewhere = vec![WEB1]);
-        // At the latest when the master is asked again.
+        // The node finds out with its next query to the master at the latest.
         tokio::time::sleep(std::time::Duration::from_secs(1_200)).await;
         assert_eq!(list(&node).await.guests, []);
     });
@@ -160,7 +160,8 @@ fn one_whose_disk_is_removed_is_forgotten_at_once() {
     });
 }
 
-/// A guest that ignores requests, with two who want it down, the second when the first has begun.
+/// Stops a guest that ignores shutdown requests twice, starting `second` five seconds after
+/// `first`. Returns how long it took until both had finished.
 async fn stopped_by_two(
     first: impl AsyncFnOnce(&Node),
     second: impl AsyncFnOnce(&Node),
@@ -183,7 +184,7 @@ async fn by_job(node: &Node, timeout_ms: u64) {
     node.done(&message(2, stop(timeout_ms))).await;
 }
 
-/// Whoever has more patience is not kept waiting by whom has none, and neither has the guest twice.
+/// A stop with a short timeout does not wait for a concurrent stop with a longer one.
 #[test]
 fn of_two_who_stop_a_guest_the_less_patient_one_wins() {
     simulate(async {
@@ -198,7 +199,7 @@ fn of_two_who_stop_a_guest_the_less_patient_one_wins() {
     });
 }
 
-/// A job may be about to start it: two who act on one guest do not meet.
+/// A job may be about to start the guest, so a local action must not run at the same time.
 #[test]
 fn a_call_at_work_that_does_not_stop_the_guest_keeps_others_away() {
     simulate(async {
@@ -212,7 +213,7 @@ fn a_call_at_work_that_does_not_stop_the_guest_keeps_others_away() {
     });
 }
 
-/// A master that was deposed may not know what is at home here by now.
+/// A deposed master may not know which instances belong to this node by now.
 #[test]
 fn only_the_newest_master_makes_a_node_forget() {
     let dir = tempfile::tempdir().expect("a directory");

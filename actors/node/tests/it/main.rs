@@ -1,5 +1,5 @@
-//! The journal, and the actors of a node over real journals and fake backends, on the simulated
-//! platform.
+//! Integration tests of the intent journal and of the node agent's actors. Most use real journals
+//! and fake backends on the simulated platform.
 
 mod allocators;
 mod backups;

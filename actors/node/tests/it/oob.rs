@@ -1,4 +1,4 @@
-//! The out-of-band helper: what it is called with, and what its answers mean.
+//! Tests of how the out-of-band helper is called and how its output is interpreted.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,18 +15,18 @@ use gantry_runtime::simulate;
 
 use crate::bench::{Bench, message, sent_again};
 
-/// The management of a machine, with the helper that reaches it. Clones are the same one.
+/// A fake BMC together with its out-of-band helper. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct Management(Arc<Mutex<Managed>>);
 
 #[derive(Default)]
 struct Managed {
     is_off: bool,
-    /// How often something was switched that was not so already.
+    /// How often the power state has actually changed.
     n_switched: usize,
-    /// As it was called.
+    /// The command lines of all calls.
     lines: Vec<String>,
-    /// Given in place of the answer: what it writes, or its exit code.
+    /// Replaces the normal response: `Ok` is the standard output, `Err` an exit code.
     instead: Option<Result<&'static str, i32>>,
 }
 
@@ -35,7 +35,7 @@ impl Management {
         look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the machine is off, and how often it was switched.
+    /// Returns whether the machine is off, and how often its power state has changed.
     pub(crate) fn power(&self) -> (bool, usize) {
         self.with(|managed| (managed.is_off, managed.n_switched))
     }

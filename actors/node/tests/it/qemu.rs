@@ -1,5 +1,5 @@
-//! One round on this machine: real threads, real QEMU, a real guest. Says aloud when there is no
-//! QEMU.
+//! Tests of the node agent with real threads and a real QEMU guest. They need QEMU, so they are
+//! ignored by default.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use gantry_storage::{FileStorage, StorageRegistry};
 use crate::bench::{Bench, Leader, WEB1, disk, spec};
 use crate::real::{Agent, PATIENCE};
 
-/// A state directory; whatever runs in it ends with the test.
+/// A state directory. Dropping it kills the QEMU process that uses it.
 struct StateDir(tempfile::TempDir);
 
 impl Drop for StateDir {
@@ -153,7 +153,7 @@ async fn a_real_guest_outlives_its_agent() {
     leader.see(|picture| *picture = Default::default());
     let agent = Agent::with_kvm(path, 2, &leader).await;
     until("it is adopted", || pid(&leader) == before).await;
-    // The start is on record; sent again it starts nothing.
+    // The start is in the journal, so resending it starts nothing.
     agent.done(3, InstanceStart { spec: guest(disk.clone()), paused: false }).await;
     assert_eq!(pid(&leader), before);
     let mut offset = 0;

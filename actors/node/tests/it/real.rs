@@ -1,4 +1,4 @@
-//! A node on this machine, with real threads and a real clock.
+//! A node agent for tests that need real threads and a real clock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use gantry_wire::{ActorPath, BootId, Message};
 
 use crate::bench::{FakeMembership, Leader, NODE, WEB1, message};
 
-/// How long anything may take here: a boot under emulation takes under a second.
+/// The timeout of every operation. It is generous: an emulated boot takes less than a second.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// One run of the agent.
@@ -27,7 +27,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Starts it with what `backends` makes.
+    /// Starts an agent with the hypervisors and storage that `backends` returns.
     pub(crate) async fn start(
         dir: &Path,
         boot: u128,

@@ -1,4 +1,4 @@
-//! Disks with a replica here and another one on another node, when the other one does not help.
+//! Tests of mirrored disks whose replica on the other node does not cooperate.
 
 use gantry_model::config::{GuestSpec, MirrorRole, Replica, Volume};
 use gantry_model::errors::FaultCode;
@@ -10,7 +10,7 @@ use gantry_storage::{Mirror, Storage};
 
 use crate::bench::{Bench, NODE, Node, message, replica, spec};
 
-/// A node with a replica of a disk, and the other replica.
+/// Boots a node that has one replica of a disk. Also returns the storage of the other replica.
 async fn with_replicas(bench: &Bench) -> (Node, FakeStorage) {
     let other = FakeStorage::mirrored(&bench.store, "node2");
     other.create(&new_disk(&replica())).await.expect("made");
@@ -53,7 +53,7 @@ fn a_guest_that_still_runs_elsewhere_comes_only_to_shared_disks() {
             from: NODE,
             with_disks: false,
         };
-        // Its machine has started again since it was shared here too.
+        // The local replica is not shared, as after a reboot of this node.
         let fault = node.failed(&message(2, accept.clone())).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         bench.assert_no_violation().await;

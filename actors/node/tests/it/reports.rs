@@ -1,4 +1,4 @@
-//! The feed over real actors: leaders that change, are away, or do not know this node.
+//! Tests of the report feed when the leader changes, is unavailable or does not know the node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn a_new_leader_gets_a_full_picture_without_being_asked_for() {
         node.done(&message(1, start(1))).await;
         eventually("the first knows", || bench.leader.epoch(WEB1).is_some()).await;
         bench.leader.see(|picture| *picture = Default::default());
-        // At the latest with the next measurement.
+        // The report arrives with the next measurement at the latest.
         tokio::time::sleep(Duration::from_secs(12)).await;
         assert_eq!(bench.leader.epoch(WEB1), Some(RunEpoch(1)));
     });
@@ -41,7 +41,7 @@ fn what_happens_while_there_is_no_leader_is_told_later() {
         node.system
             .spawn(cluster_path(), SpawnOptions::default(), move || leader.clone())
             .expect("back");
-        // At the latest after the longest wait between attempts.
+        // Longer than the maximum retry delay.
         tokio::time::sleep(Duration::from_secs(7)).await;
         assert_eq!(bench.leader.epoch(WEB1), Some(RunEpoch(1)));
     });
@@ -86,14 +86,14 @@ fn the_picture_stays_true_when_the_actor_of_the_node_fails() {
         let bench = Bench::new();
         let node = bench.boot().await;
         node.done(&message(1, start(1))).await;
-        // Numbers far above those of a new feed.
+        // Let the sequence numbers grow far beyond those of a new feed.
         tokio::time::sleep(Duration::from_secs(100)).await;
         assert_eq!(bench.leader.epoch(WEB1), Some(RunEpoch(1)));
 
         bench.membership.panics.store(true, Ordering::Relaxed);
         node.call(&message(2, NodeLeave {})).await.expect_err("the actor failed");
         bench.world.die(WEB1).await.expect("dies");
-        // Not one measurement later.
+        // Shorter than the measurement interval.
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(bench.leader.epoch(WEB1), None);
         node.done(&message(3, start(2))).await;

@@ -1,4 +1,4 @@
-//! Starting the node side, and refusing to.
+//! Tests of the node agent's startup, and of the cases in which it refuses to start.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Carries connections to the VNC server of a guest in messages. It does not look inside them.
+//! Tunnels connections to a guest's VNC server through messages, without interpreting the data.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -21,17 +21,17 @@ use tokio::time::timeout;
 use super::InstanceActor;
 use super::guest_requests::ask;
 
-/// Viewers of one guest. Each makes the hypervisor encode the screen again.
+/// Maximum number of viewers per guest. The hypervisor encodes the screen separately for each.
 const LINES_MAX: usize = 8;
 
-/// A connection that nobody reads for this long has lost its viewer. Must be above [`WAIT_MAX`].
+/// A connection that is not read for this long has lost its viewer. Must exceed [`WAIT_MAX`].
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// How long the server may take to accept a connection or input.
+/// Timeout for connecting or writing to the VNC server.
 const SERVER_TIME: Duration = Duration::from_secs(5);
 
-/// Most bytes of one answer. Lower needs more round trips for a screen; higher delays other
-/// messages on the same link.
+/// Maximum size of one reply. A smaller one needs more round trips per screen; a larger one delays
+/// other messages on the same link.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 struct Socket {
@@ -81,7 +81,7 @@ async fn connect(opened: &OpenedDisplay, name: &InstanceName) -> Result<Socket, 
     Ok(socket(stream))
 }
 
-/// Its first address, preferably of IPv4.
+/// The first address of a network interface, preferring IPv4.
 fn address_of_interface(name: &str) -> Option<IpAddr> {
     let own = nix::ifaddrs::getifaddrs().ok()?.filter(|it| it.interface_name == name);
     let address = |it: nix::sys::socket::SockaddrStorage| {
@@ -169,7 +169,7 @@ impl Handler<WriteDisplay> for InstanceActor {
         let writing = async move {
             let socket = socket?;
             let mut writer = socket.writer.lock().await;
-            // A read that is waiting keeps the socket until the server closes it too.
+            // A pending read keeps the socket open until the server closes it too.
             if bytes.is_empty() { writer.shutdown().await } else { writer.write_all(&bytes).await }
                 .map_err(broken)
         };

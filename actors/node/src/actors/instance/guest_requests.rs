@@ -1,4 +1,4 @@
-//! What clients ask of a running guest without a job: a password for its display, its addresses.
+//! Client requests to a running guest that need no job: opening its display, listing its addresses.
 
 use std::net::IpAddr;
 use std::sync::Arc;

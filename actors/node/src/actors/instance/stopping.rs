@@ -1,7 +1,7 @@
-//! Stops of a guest that are under way while somebody wants it down sooner, or no longer.
+//! Expediting and canceling a stop of a guest that is already in progress.
 //!
-//! A part of the guest's actor. A call of a job is the only one that stops the guest; whoever comes
-//! later shortens its patience, and has its own turn afterwards, which then finds the guest down.
+//! Only one call stops a guest at a time. A later request shortens the timeout of the running stop,
+//! and runs afterwards, when it finds the guest already down.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::steps::StepId;
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::InstanceActor;
 use crate::calls::PastMaster;
 
-/// Most people that wait at one guest for the stop that is under way. Each is somebody at this
-/// machine who has lost patience; lower refuses one of several, higher is no use to anybody.
+/// Maximum number of local stop requests that wait for the running stop of one guest. Each comes
+/// from an impatient operator on this machine, so a few are enough.
 const LOCAL_STOPS_MAX: usize = 16;
 
-/// Somebody at this machine wants the guest down while a stop of it is under way.
+/// A local stop request that waits for the running stop to finish.
 pub(crate) struct LocalStop {
     until: Instant,
     forced: bool,
@@ -26,8 +26,8 @@ pub(crate) struct LocalStop {
 }
 
 impl InstanceActor {
-    /// Something else acts on the guest. If that is a stop, it gets no more time than this act
-    /// would give, which then has its turn; anything else is not interrupted.
+    /// Handles a local override while the guest is busy. If both are stops, the running one gets no
+    /// more time than the new one allows, and the new one is queued. Anything else is rejected.
     pub(crate) fn act_later(
         &mut self,
         what: PastMaster,
@@ -46,7 +46,7 @@ impl InstanceActor {
         reply.send(Err(Fault::new(FaultCode::WrongState, text).retry_later()));
     }
 
-    /// A stop is over, and perhaps somebody waits for that.
+    /// Runs the next queued local stop, if there is one.
     pub(crate) fn next_local_stop(&mut self, ctx: &mut Context<Self>) {
         let Some(LocalStop { until, forced, reply }) = self.local_stops.pop() else { return };
         let left = until.saturating_duration_since(Instant::now());
@@ -55,8 +55,8 @@ impl InstanceActor {
         self.act_past_master(what, forced, reply, ctx);
     }
 
-    /// Somebody at this machine is stopping the guest, and a job that waits for that is canceled.
-    /// False if the call is not here, or a crash has interrupted it: then it has its turn.
+    /// Cancels a job's call that is queued behind a local stop. Returns `false` if the call is not
+    /// queued here, or if a crash has interrupted it, in which case it must still run.
     fn withdraw(&mut self, step: StepId) -> bool {
         if self.env.journal_memory().may_have_begun(step) {
             return false;
@@ -68,8 +68,8 @@ impl InstanceActor {
         true
     }
 
-    /// A job wants the guest down, and something else may be stopping it: somebody at this machine
-    /// did not wait for a master.
+    /// If the call is a stop, applies its timeout to a stop that is already running, such as a
+    /// local override.
     pub(crate) fn hurry_for(&self, message: &CallNode) {
         if let NodeCall::InstanceStop(stop) = &message.call
             && stop.epoch.is_none()

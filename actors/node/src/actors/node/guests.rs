@@ -1,7 +1,8 @@
-//! The node's list of guests: kept true by looking again whenever something may have changed.
+//! Keeps the node's list of guests current by polling whenever something may have changed.
 //!
-//! Events say *look*, they are not believed: an event may be late, lost or about a guest that has
-//! been started again. One look per guest is at work at a time; a change meanwhile means one more.
+//! An event only triggers a poll. Its content is not trusted, because it may be late, lost, or
+//! about a guest that has since been restarted. At most one poll per guest is in flight; a change
+//! during a poll schedules one more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,20 +22,20 @@ use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 use crate::feed::{FeedEvent, FeedState};
 
-/// How often all guests are listed without a cause. Events tell everything sooner; this bounds how
-/// long a lost one matters. Lower asks each guest's monitor more often for nothing; higher leaves a
-/// wrong picture standing that long.
+/// Interval of the periodic listing of all guests, which bounds how long a lost event matters. A
+/// shorter one would query each guest's monitor needlessly; a longer one would leave the observed
+/// state wrong for longer.
 const RELIST_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The looks at work.
+/// The polls and listings that are in flight.
 #[derive(Debug, Default)]
 pub(crate) struct GuestLooks {
-    /// Guests that are looked at; whether to look once more.
+    /// The guests that are being polled, and whether each needs another poll afterwards.
     at_work: BTreeMap<InstanceUuid, bool>,
-    /// While all guests are listed: those that changed meanwhile.
+    /// While a listing is in flight: the guests that have changed since it started.
     changed_since_list: Option<BTreeSet<InstanceUuid>>,
     list_again: bool,
-    /// The signals that have ended guests which the leader does not know to be gone yet.
+    /// The signals that killed guests whose exit has not been reported to the leader yet.
     signals: BTreeMap<InstanceUuid, i32>,
 }
 
@@ -45,8 +46,8 @@ pub(crate) struct AllGuests {
     pub(crate) unreadable: Vec<UnreadableGuest>,
 }
 
-/// Lists them. One that cannot be read hides no other; a hypervisor that cannot even say which
-/// guests it has is a failure of the whole list.
+/// Lists the guests of all hypervisors. An unreadable guest does not hide the others, but the whole
+/// listing fails if a hypervisor cannot enumerate its guests.
 pub(crate) async fn list_all(env: &NodeEnv) -> Result<AllGuests, Fault> {
     let mut all = AllGuests::default();
     for hypervisor in env.hypervisors.iter() {
@@ -71,7 +72,7 @@ fn unreadable_guest(
 }
 
 impl NodeActor {
-    /// Something happened to a guest.
+    /// Handles a hypervisor event.
     pub(crate) fn guest_changed(
         &mut self,
         kind: HypervisorKind,
@@ -87,8 +88,8 @@ impl NodeActor {
         self.look_at(kind, event.instance, ctx);
     }
 
-    /// The guest ended itself. That is kept until it is started again or a job stops it: its user
-    /// wanted it down, which is no error.
+    /// Records that a guest has shut itself down. The record is kept until the guest is restarted
+    /// or a job stops it, because a shutdown by the user is not an error.
     fn note_shutdown(&mut self, event: &HvEvent, ctx: &mut Context<Self>) {
         let Some(known) = self.feed.as_ref().and_then(|feed| feed.guest(event.instance)) else {
             return;
@@ -99,7 +100,7 @@ impl NodeActor {
         }
     }
 
-    /// Looks at a guest now, or once more when the look at work is over.
+    /// Polls a guest now, or again after the poll that is in flight.
     pub(crate) fn look_at(
         &mut self,
         kind: HypervisorKind,
@@ -123,7 +124,7 @@ impl NodeActor {
             let again = actor.looks.at_work.remove(&instance).unwrap_or(false);
             match found {
                 Ok(found) => actor.guest_seen(kind, instance, found, ctx),
-                // The next event or the next list will tell.
+                // The next event or the next listing polls the guest again.
                 Err(error) => actor.unreadable(unreadable_guest(instance, kind, &error), ctx),
             }
             if again {
@@ -132,13 +133,13 @@ impl NodeActor {
         });
     }
 
-    /// A guest could not be found out: whatever was known of it stands, and the leader is told.
+    /// Reports an unreadable guest to the leader. Its last known state is kept.
     fn unreadable(&mut self, guest: UnreadableGuest, ctx: &mut Context<Self>) {
         self.log_unreadable(std::slice::from_ref(&guest));
         self.feed(FeedEvent::Unreadable(guest), ctx);
     }
 
-    /// Each once, until it changes: they are looked at every minute.
+    /// Logs only new or changed entries, because all guests are listed every minute.
     pub(crate) fn log_unreadable(&self, now: &[UnreadableGuest]) {
         let known = self.feed.as_ref().map(FeedState::unreadable);
         let is_new = |guest: &&UnreadableGuest| {
@@ -166,7 +167,7 @@ impl NodeActor {
         match found {
             Some(report) => {
                 let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
-                // In its last milliseconds it is still there, and nobody asks it how it is.
+                // A guest that has shut down lingers briefly. Do not overwrite the record of that.
                 if !known.is_some_and(|known| is_kept(known) && known.epoch == report.epoch) {
                     self.feed(FeedEvent::Guest(report), ctx);
                 }
@@ -185,7 +186,7 @@ impl NodeActor {
         self.tell_instance(instance, runs, ctx);
     }
 
-    /// A job has stopped a guest: from now on it is down because of that.
+    /// Drops the record of a user shutdown, because a job has now stopped the guest.
     pub(crate) fn guest_stopped(&mut self, instance: InstanceUuid, ctx: &mut Context<Self>) {
         let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
         if known.is_some_and(is_kept) {
@@ -193,7 +194,7 @@ impl NodeActor {
         }
     }
 
-    /// Lists all guests once in a while, whatever the events said.
+    /// Schedules the periodic listing of all guests.
     pub(crate) fn relist_later(&mut self, ctx: &mut Context<Self>) {
         self.relist = Some(ctx.after(RELIST_INTERVAL, |actor, ctx| {
             actor.list_guests(ctx);
@@ -201,7 +202,7 @@ impl NodeActor {
         }));
     }
 
-    /// Lists all guests now, or once more when the list at work is over.
+    /// Lists all guests now, or again after the listing that is in flight.
     pub(crate) fn list_guests(&mut self, ctx: &mut Context<Self>) {
         if self.looks.changed_since_list.is_some() {
             self.looks.list_again = true;
@@ -224,7 +225,7 @@ impl NodeActor {
         });
     }
 
-    /// Takes a list; of guests that changed while it was made, it may be older than what is known.
+    /// Applies a listing. It may be stale for the `changed` guests, so they keep their known state.
     fn guests_listed(
         &mut self,
         listed: AllGuests,
@@ -238,7 +239,7 @@ impl NodeActor {
         unreadable.extend(changed.iter().filter_map(|id| feed.unreadable().get(id).cloned()));
         let known: BTreeMap<_, _> = feed.guests().map(|g| (g.instance, g.clone())).collect();
         let mut now: BTreeMap<_, _> = guests.into_iter().map(|g| (g.instance, g)).collect();
-        // Whatever was known of one that could not be read stands.
+        // Unreadable guests keep their last known state.
         for guest in &unreadable {
             now.extend(known.get(&guest.instance).map(|known| (guest.instance, known.clone())));
         }
@@ -269,8 +270,8 @@ impl NodeActor {
         self.feed(FeedEvent::Listed { guests, unreadable }, ctx);
     }
 
-    /// Tells the actor of a guest to look again. One that runs has an actor, so that its console is
-    /// read from the beginning.
+    /// Tells an instance actor to poll its guest. Spawns the actor if the guest is running, so that
+    /// its console is captured from the beginning.
     pub(crate) fn tell_instance(
         &self,
         instance: InstanceUuid,
@@ -280,7 +281,8 @@ impl NodeActor {
         if let Some(actor) = self.refs.instance(instance) {
             match actor.act(|actor, ctx| actor.look(ctx)) {
                 Ok(()) => return,
-                // Passivated, or about to be made again: forgotten, so that a new one is made.
+                // The actor is passivated or restarting. Drop the ref, so that a new one is
+                // spawned.
                 Err(why) => {
                     tracing::debug!(%instance, %why, "could not notify an instance actor");
                     self.refs.remove_instance(instance);
@@ -293,7 +295,7 @@ impl NodeActor {
     }
 }
 
-/// Whether a report is the memory of a guest that ended itself.
+/// Whether the report records that the guest has shut itself down.
 fn is_kept(report: &GuestReport) -> bool {
     report.state == GuestState::Shutdown
 }

@@ -1,4 +1,4 @@
-//! What people ask a node about its inside. Nothing of it decides anything.
+//! Diagnostic queries about a node's actors and links. No decision depends on them.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn in_us(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The wall's clock at a moment; people know no other.
+/// Converts monotonic instants into wall-clock timestamps.
 struct WallClock {
     now: Instant,
     wall: Duration,
@@ -64,7 +64,7 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
                 let text = format!("no actor exists at {path} on this node");
                 return refuse(FaultCode::UnknownEntity, text);
             }
-            // It has ended since.
+            // The actor has stopped since it was listed.
             continue;
         };
         rows.extend(records.iter().map(|record| FlightRow {
@@ -74,7 +74,7 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
             took_ns: u64::try_from(record.took.as_nanos()).unwrap_or(u64::MAX),
         }));
     }
-    // Stable, so that turns of one microsecond stay in the order of their actor.
+    // Newest first. The sort is stable, so an actor's records within a microsecond stay in order.
     rows.reverse();
     rows.sort_by_key(|row| std::cmp::Reverse(row.at));
     rows.truncate(asked.limit.min(FLIGHT_ROWS_MAX) as usize);

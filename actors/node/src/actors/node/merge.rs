@@ -1,4 +1,4 @@
-//! A node whose cluster is merged into another one. The daemon does the joining.
+//! Moves this node to another cluster during a merge. The daemon performs the join.
 
 use gantry_model::errors::Fault;
 use gantry_model::messages::MoveToCluster;

@@ -1,4 +1,4 @@
-//! Measures what the machine and its guests use, and answers those who monitor it.
+//! Measures the resource usage of the machine and its guests, and answers monitoring queries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,12 @@ use gantry_runtime::{Context, Handler, Reply};
 use crate::actors::{LocalActor, NodeActor};
 use crate::faults::disk_fault;
 
-/// Between two measurements. Each reads about 50 files for a guest; higher blurs the graphs.
+/// The sampling interval. Each sample reads about 50 files per guest; a longer interval would blur
+/// the graphs.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The first interval, which doubles: a rate needs two measurements.
+/// The initial interval, which doubles up to the regular one. It is short because a rate needs two
+/// samples.
 pub(crate) const INTERVAL_FIRST: Duration = Duration::from_secs(1);
 
 const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel_major,\
@@ -29,7 +31,7 @@ const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel
     seg_start_pe,seg_size,seg_tags,seg_pe_ranges,devices";
 
 impl NodeActor {
-    /// Measures after `pause`, and from then on as long as this actor lives.
+    /// Takes a sample after `delay`, and then periodically for as long as this actor lives.
     pub(crate) fn meter_later(&self, pause: Duration, ctx: &mut Context<Self>) {
         if !self.env.machine.has_meters() {
             return;
@@ -103,7 +105,7 @@ impl Handler<QueryVolumeDetails> for LocalActor {
         reply: Reply<Result<Vec<VolumeDetails>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        // Readers must not keep LVM busy, nor fill this actor, which operators need in an outage.
+        // Readers must not keep LVM busy or flood this actor, which operators need in an outage.
         if std::mem::replace(&mut self.lists_volumes, true) {
             let code = gantry_model::errors::FaultCode::TempInsufficientResources;
             return reply.send(Err(Fault::new(code, "LVM is busy with another client")));

@@ -1,4 +1,4 @@
-//! Driving the feed: measures, sends reports to the leader, waits for it.
+//! Drives the report feed: measures the node and sends reports to the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,25 +18,25 @@ use crate::facts;
 use crate::feed::{FeedEffect, FeedEvent};
 use crate::journal::Journal;
 
-/// How often the node is measured without a cause. The report that follows also finds a new leader,
-/// which otherwise hears of this node at its next event. Lower costs a small message per node and
-/// look; higher leaves free memory and disk in lists older than that.
+/// Interval of the periodic measurement. The resulting report also reaches a new leader, which
+/// would otherwise hear from this node only at its next event. A shorter interval costs more
+/// messages; a longer one makes the free memory and disk space in lists more stale.
 const INFO_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long effects are collected before the node is measured because of them. Lower measures for
-/// each disk of a new instance, higher shows old numbers longer.
+/// Debounce delay between a change of resources and the measurement. A shorter one would measure
+/// once per disk of a new instance; a longer one would show stale numbers for longer.
 const INFO_DELAY: Duration = Duration::from_millis(500);
 
-/// How long the leader has to take a report. It takes one in milliseconds; longer than a change of
-/// leader, so that a report that arrives just then is not sent twice for nothing.
+/// Timeout for a report. The leader normally answers in milliseconds. The timeout outlasts a leader
+/// change, so that a report that arrives during one is not resent needlessly.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the master is asked which instances have left this node. Lower costs a message for
-/// each node and look; higher offers guests to whoever acts past the master that are gone for good.
+/// Interval for asking the master which instances have left this node. A shorter one costs more
+/// messages; a longer one keeps offering departed instances for a local start.
 const LOCAL_INTERVAL: Duration = Duration::from_secs(600);
 
 impl NodeActor {
-    /// Begins to report. The first effect of the feed is a full report.
+    /// Starts reporting. The feed's first effect is a full report.
     pub(crate) fn begin_reports(&mut self, ctx: &mut Context<Self>) {
         self.follow_peers(ctx.system().watch_nodes(), ctx);
         self.follow_effects(ctx);
@@ -45,7 +45,7 @@ impl NodeActor {
         self.feed(FeedEvent::Reconnected, ctx);
     }
 
-    /// Tells the feed, and does what it wants.
+    /// Passes an event to the feed, and executes the resulting effects.
     pub(crate) fn feed(&mut self, event: FeedEvent, ctx: &mut Context<Self>) {
         let Some(feed) = &mut self.feed else { return };
         let effects = feed.step(event);
@@ -68,7 +68,7 @@ impl NodeActor {
     }
 
     fn report(&self, attempt: u64, report: Report, ctx: &mut Context<Self>) {
-        // A leader that wants everything knows nothing of what was done here past the master.
+        // A leader that needs a full report does not know about local overrides either.
         let is_full = matches!(report.events.first(), Some(ReportEvent::Full { .. }));
         let cluster = ctx.system().actor_ref::<Report>(cluster_path());
         let asked = cluster.ask(report, REPORT_TIMEOUT);
@@ -103,8 +103,8 @@ impl NodeActor {
         });
     }
 
-    /// Tells the master what was done here past it, and hears which instances have left. Where that
-    /// fails the next full report brings it again.
+    /// Reports local overrides to the master, and learns which instances have left this node. After
+    /// a failure, the next full report triggers a retry.
     pub(crate) fn report_local(&self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
@@ -139,7 +139,8 @@ impl NodeActor {
         });
     }
 
-    /// The same once in a while: an instance without disks leaves without a word.
+    /// Schedules the periodic [`Self::report_local`]. It is needed because a diskless instance can
+    /// leave without any call to this node.
     pub(crate) fn report_local_later(&mut self, ctx: &mut Context<Self>) {
         self.local_tick = Some(ctx.after(LOCAL_INTERVAL, |actor, ctx| {
             actor.report_local(ctx);
@@ -147,7 +148,7 @@ impl NodeActor {
         }));
     }
 
-    /// Finds out how acts past the master ended that an earlier run did not see to their end.
+    /// Resolves the outcome of local overrides that an earlier run of the daemon left open.
     pub(crate) fn settle_local_acts(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let guests = guests.to_vec();
@@ -168,7 +169,7 @@ impl NodeActor {
         });
     }
 
-    /// A candidate that connects may be a leader that knows nothing of us.
+    /// Resumes reporting when a master candidate connects, because it may be a new leader.
     fn follow_peers(&self, mut peers: broadcast::Receiver<PeerEvent>, ctx: &mut Context<Self>) {
         let next = async move {
             let event = peers.recv().await;
@@ -188,7 +189,7 @@ impl NodeActor {
         });
     }
 
-    /// Measures when effects have changed what is left.
+    /// Measures the node whenever a call has changed its resources.
     fn follow_effects(&self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let changed = async move {

@@ -1,6 +1,6 @@
-//! Commands of a maintenance, which may restart the daemon or the machine that runs them.
+//! Runs maintenance commands at most once, even if they restart the daemon or the machine.
 //!
-//! Each run has a directory. It exists on disk before the command starts, so no run starts twice.
+//! Each run has a directory, which is made durable before the command starts.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -22,16 +22,17 @@ use crate::shell::shell;
 const ATTEMPTED: &str = "run the command";
 
 const RUNS: &str = "runs";
-/// The boot in which the run began.
+/// The file with the id of the boot in which the run started.
 const BOOT: &str = "boot";
 const PROCESS: &str = "process";
 const OUTPUT: &str = "output";
 const STATUS: &str = "status";
 
-/// Takes the command, its seconds and the file for its exit status. A reboot may follow at once.
+/// A shell script whose arguments are the command, its timeout in seconds, and the file for its
+/// exit status. It syncs that file, because a reboot may follow immediately.
 ///
-/// It first waits for [`PROCESS`], for a minute at most. Otherwise a daemon that ends just
-/// then would leave a command running that its successor takes for interrupted.
+/// It first waits up to a minute for [`PROCESS`]. Otherwise a daemon that exits just then would
+/// leave a running command that the next daemon considers interrupted.
 const WRAPPER: &str = r#"n=0
 until [ -e "${3%/*}/process" ]; do
   [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit
@@ -40,10 +41,10 @@ done
 timeout -k 10 "$2" /bin/sh -c "$1"
 echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
 
-/// The end of the output is what explains a failure; the file has the rest.
+/// Only the tail of the output is returned, because it explains a failure. The file has the rest.
 const OUTPUT_BYTES_MAX: u64 = 16 * 1024;
 
-/// Longer than a maintenance is left unfinished.
+/// How long run directories are kept. No maintenance stays unfinished for this long.
 const KEPT: Duration = Duration::from_secs(31 * 24 * 3600);
 
 impl Handler<RunOnce> for NodeActor {
@@ -68,7 +69,8 @@ async fn run_once(env: &NodeEnv, asked: RunOnce) -> Result<RunProgress, Fault> {
         let seconds = wanted.timeout.0.div_ceil(1000).max(1).to_string();
         let words = ["-c", WRAPPER, "sh", &wanted.command, &seconds];
         let command = shell(env).args(words).arg(dir.join(STATUS));
-        // One that has ended at once has left its status; otherwise the run counts as interrupted.
+        // If the command exited at once, it has written its status. If it never started, the run
+        // counts as interrupted.
         match env.programs.spawn_daemon(command, &dir.join(OUTPUT)).await {
             Ok(process) => {
                 let record = move |dir: &Path| {
@@ -87,7 +89,8 @@ fn this_boot() -> io::Result<String> {
     Ok(daemon.map(|daemon| daemon.boot_id).unwrap_or_default())
 }
 
-/// Records the run; false if it has begun before.
+/// Records the start of a run and prunes old runs. Returns `false` if this run was started before,
+/// and fails if another run is still in progress.
 fn begin(dir: &Path) -> io::Result<bool> {
     if dir.join(BOOT).try_exists()? {
         return Ok(false);
@@ -118,7 +121,7 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
         return Ok(RunProgress { state: RunState::NotStarted, has_rebooted: false });
     };
     let has_rebooted = boot != this_boot()?.as_bytes();
-    // In this order, because the status is written before the process ends.
+    // Check the process first, because the status is written before the process exits.
     let is_running = is_running(dir)?;
     let status = durable::read(&dir.join(STATUS))?;
     let state = match status.and_then(|it| str::from_utf8(&it).ok()?.trim().parse().ok()) {

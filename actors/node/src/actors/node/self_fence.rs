@@ -1,6 +1,7 @@
-//! What a node does when it hears that it is marked offline (`maintain_node_health`, row S181).
+//! Self-fencing: a node that is marked offline stops its guests and replicas, as with Ganeti's
+//! `maintain_node_health`.
 //!
-//! No job calls an offline node, so this does not wait for the actors of the guests.
+//! No job calls an offline node, so this does not wait for the instance actors.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ impl Handler<StandDown> for NodeActor {
     ) {
         let env = Arc::clone(&self.env);
         let stopping = async move {
-            // An order that had to wait could be carried out when the node is online again.
+            // Do not wait for the lock: a delayed request could run when the node is online again.
             let Ok(_turn) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
             obey(&env, order.reign).await?;
             stop_all(&env).await
@@ -32,7 +33,7 @@ impl Handler<StandDown> for NodeActor {
     }
 }
 
-/// One failure does not keep the others running.
+/// Stops all guests and replicas. Continues after a failure, and returns the last one.
 async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
     let mut stopped = Vec::new();
     let mut failure = None;

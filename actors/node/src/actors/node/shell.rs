@@ -1,6 +1,6 @@
-//! Commands and files that administrators send to this node.
+//! Runs shell commands and stores files for administrators.
 //!
-//! Deliberately absent: any check of what they do. The link has checked the sender's role, and an
+//! The commands and files are not checked. The link has checked the sender's role, and an
 //! administrator is root on all nodes anyway (`docs/security.md`).
 
 use std::fs::{File, OpenOptions, Permissions};
@@ -49,7 +49,7 @@ impl Handler<PutFile> for NodeActor {
 }
 
 fn put(piece: &PutFile) -> io::Result<()> {
-    // A symbolic link stays, and what it points to is replaced.
+    // Replace the target of a symbolic link, not the link itself.
     let path = std::fs::canonicalize(&piece.path).unwrap_or_else(|_| PathBuf::from(&piece.path));
     let is_file = path.is_absolute() && (path.is_file() || !path.exists());
     let Some((dir, name)) = path.parent().zip(path.file_name()).filter(|_| is_file) else {
@@ -79,7 +79,7 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     file.write_all(&piece.bytes)?;
     let Some(mode) = piece.mode else { return Ok(()) };
     if let Ok(old) = path.metadata() {
-        // It may be the very file that is being copied.
+        // The target may be the source of this copy, so leave an identical file untouched.
         let is_alike = old.len() == file.metadata()?.len() && (old.mode() ^ mode) & 0o777 == 0;
         if is_alike && has_same_content(path, partial)? {
             return durable::remove(partial);
@@ -93,7 +93,7 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Both have the same length.
+/// Compares two files, which must have the same length.
 fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
     let mut one = BufReader::new(File::open(one)?);
     let mut other = File::open(other)?;

@@ -1,7 +1,7 @@
-//! Backups that read only what the storage reports as changed.
+//! Incremental backups based on storage checkpoints, which tell what has changed on a disk.
 //!
-//! A mark is named after its series and its backup. It is set before that backup exists and never
-//! afterwards, so it has the content of that backup.
+//! A checkpoint is named after its series and its backup. It is created before that backup exists
+//! and never afterwards, so it always has the same content as the backup.
 
 use std::fs::File;
 
@@ -29,7 +29,7 @@ fn marks_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
     Ok(storage.capabilities().marks.ok_or("this storage has no marks")?)
 }
 
-/// Removes the marks of this series except for `kept`, and those of repositories that are gone.
+/// Removes the checkpoints of this series except for `kept`, and those of removed repositories.
 /// Returns whether `kept` exists.
 async fn keep_only(
     (marks, disk): (&dyn Marks, &Volume),
@@ -44,7 +44,7 @@ async fn keep_only(
     Ok(all.iter().any(|it| Some(it.as_str()) == kept))
 }
 
-/// A disk with the mark of its previous backup, and the length that it had.
+/// A disk, with the checkpoint of its previous backup and its length in bytes at that time.
 pub(crate) struct Marked<'a> {
     uuid: DiskUuid,
     disk: &'a Volume,
@@ -52,7 +52,7 @@ pub(crate) struct Marked<'a> {
 }
 
 impl<'a> Marked<'a> {
-    /// Removes the marks that are of no use.
+    /// Removes the checkpoints that are no longer needed.
     pub(crate) async fn prepare(
         env: &NodeEnv,
         (new, base): (&NewBackup, &Base),
@@ -70,7 +70,7 @@ impl<'a> Marked<'a> {
         Ok(marks_of(&*storage)?.mark(self.disk, &name(new, new.id)).await?)
     }
 
-    /// The disk of a stopped guest is read itself, and that of a running one from its new mark.
+    /// Opens the disk itself if the guest is stopped, and otherwise the new checkpoint.
     pub(crate) async fn open(
         self,
         env: &NodeEnv,
@@ -105,7 +105,7 @@ impl<'a> Marked<'a> {
     }
 }
 
-/// Only the mark of the latest backup stays.
+/// Keeps only the checkpoint of the latest complete backup.
 pub(crate) async fn release(
     env: &NodeEnv,
     (new, disk): (&NewBackup, &Volume),

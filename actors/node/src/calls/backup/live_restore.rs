@@ -1,5 +1,7 @@
-//! A restore during which the guest runs. The daemon lends it the backup, and restores the disks
-//! below its overlays in the usual way.
+//! Live restore: restoring a backup while the guest is already running.
+//!
+//! The daemon exports the backup to the guest over NBD, and the guest writes to overlays. The disks
+//! below the overlays are restored in the usual way.
 
 use std::time::Duration;
 
@@ -18,10 +20,10 @@ use crate::calls::exports::dump::{Canceled, DUMP_TIME};
 use crate::calls::instance::migration::as_progress;
 use crate::env::NodeEnv;
 
-/// How often the hypervisor is asked how far a merge is.
+/// How often the hypervisor is polled for the progress of a merge.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves the backup, unless that is done already. Fails if the guest is gone.
+/// Exports the backup over NBD, unless it is already exported. Fails if the guest is gone.
 pub(crate) async fn lend(
     env: &NodeEnv,
     repository: &Repository,
@@ -61,7 +63,7 @@ pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns how far it is, unless it has ended in this time.
+/// Merges the overlays into the disks. Returns the progress if that takes more than `time_slice`.
 pub(crate) async fn merge(
     env: &NodeEnv,
     live: &LiveRestore,

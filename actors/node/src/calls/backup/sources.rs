@@ -1,4 +1,4 @@
-//! The disks that a backup reads or a restore writes: how they are opened, and closed again.
+//! Opens and closes the disks that a backup reads or a restore writes.
 
 use std::fs::File;
 use std::io::Read;
@@ -23,14 +23,14 @@ use crate::storage::images::ImageFiles;
 
 const ATTEMPTED: &str = "reach the guest";
 
-/// The disks of the firmware are read into memory. They have a few MiB.
+/// Limit for the firmware's disks, which are read into memory. They have only a few MiB.
 const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
 
 fn plain(fault: Fault) -> Failure {
     fault.one_line().into()
 }
 
-/// Scratch files are beside the images, because the journal's file system must not fill up.
+/// Scratch files are stored next to the images, because the journal's file system must not fill up.
 pub(crate) fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
     ImageFiles::of(&env.state_dir, ImageUuid(id))
 }
@@ -53,14 +53,14 @@ pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Res
     let device = device_of(&*env.storage.get(disk.template())?, disk).await?;
     let open = move || {
         let file = File::options().read(true).write(writes).open(device)?;
-        // Another node may have written to it since this one has read it.
+        // Another node may have written to the disk since this node last read it.
         gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
     };
     on_thread(env, open).await
 }
 
-/// Pauses the guest while the views are opened and the firmware's disks are read. The caller lets
-/// it go after a failure.
+/// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
+/// a failure, the caller must resume the guest.
 async fn capture(
     (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
     new: &NewBackup,
@@ -87,7 +87,7 @@ async fn of_guest(
     new: &NewBackup,
     (series, base): (&str, &Base),
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
-    // An earlier attempt may have left the guest paused, and views of another moment.
+    // An earlier attempt may have left the guest paused, and stale fleecing images.
     let_go(hypervisor, new.instance, &[]).await?;
     let mut viewed = Vec::new();
     let mut firmware = Vec::new();
@@ -100,7 +100,7 @@ async fn of_guest(
             let since = base.continues(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
             viewed.push(ViewedDisk { disk: *uuid, since });
         } else {
-            // It was added without hotplug.
+            // The disk was added without hotplug, so the guest does not use it.
             sources.push(whole(*uuid, Box::new(open_disk(env, disk, false).await?)));
         }
     }
@@ -123,7 +123,7 @@ async fn of_guest(
     Ok((frozen, sources))
 }
 
-/// Marks the disks of a running guest, at one moment if its hypervisor can hold it.
+/// Checkpoints the disks of a running guest, atomically if the hypervisor can quiesce the guest.
 async fn of_marks(
     (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
     (new, base): (&NewBackup, &Base),
@@ -154,7 +154,8 @@ async fn of_marks(
     Ok((frozen, sources))
 }
 
-/// A disk that nothing writes to. A mark is only an aid here: a full pool must not fail a backup.
+/// Opens a disk that nothing writes to. A checkpoint is only an optimization here, so a full pool
+/// must not fail the backup.
 async fn of_disk(
     env: &NodeEnv,
     (new, base): (&NewBackup, &Base),
@@ -174,7 +175,7 @@ async fn of_disk(
     Ok(DiskSource { uuid: *uuid, source, is_incremental: false })
 }
 
-/// `None` if an earlier attempt has completed the backup.
+/// Starts a backup. Returns `None` if an earlier attempt has completed it.
 pub(crate) async fn begin(
     env: &NodeEnv,
     archive: Archive,
@@ -218,7 +219,7 @@ pub(crate) async fn begin(
     Ok(Some(Box::new(backup::on_thread(env, create).await?)))
 }
 
-/// Closes the views, and detaches the disks that no guest uses. Returns warnings.
+/// Closes the fleecing images, and detaches the disks that no guest uses. Returns warnings.
 pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut are_snapshots = false;
@@ -247,7 +248,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
     for disk in disks.into_iter().filter(|disk| !(runs && disk.firmware.is_some())) {
         if are_snapshots || matches!(used_by(env, disk, ATTEMPTED).await, Ok(None)) {
             if let Ok(storage) = env.storage.get(disk.template()) {
-                // If it stays open, detaching says so.
+                // If the disk stays open, detaching it reports the error.
                 let _open = await_closed(&*storage, disk).await;
             }
             warnings.extend(detach_all(env, std::slice::from_ref(disk)).await);

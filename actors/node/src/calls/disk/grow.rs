@@ -1,4 +1,4 @@
-//! Calls that make disks larger, and that tell guests about it.
+//! Handlers of the calls that grow disks and notify guests of the new size.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -15,7 +15,7 @@ use crate::calls::{CallHandler, instance};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
-/// A disk, which must exist.
+/// Looks up a disk, and fails if it does not exist.
 async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
     let place = || disk.location.to_string();
     let missing = || StorageError::NotFound { disk: disk.uuid, place: place() };
@@ -36,7 +36,7 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
         && size > Some(disk.size)
         && mirror.state(disk).await.map_err(refused)?.role.is_none()
     {
-        // That was the volume under the replica. No guest has seen its padding.
+        // The size was that of the replica's backing volume. No guest has seen its padding.
         size = Some(disk.size);
     }
     let in_use = found.is_some_and(|found| found.in_use);
@@ -100,7 +100,7 @@ impl CallHandler for InstanceResizeDisk {
         .boxed()
     }
 
-    /// To tell it again is as quick as to ask whether it knows.
+    /// Notifying the guest again is as fast as checking whether it was notified.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }

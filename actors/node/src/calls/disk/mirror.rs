@@ -1,4 +1,4 @@
-//! Calls to replicas of disks.
+//! Handlers of the calls for replicas of mirrored disks.
 
 use std::mem::replace;
 use std::time::Duration;
@@ -22,16 +22,15 @@ use crate::env::NodeEnv;
 use crate::faults::disk_fault;
 use crate::storage::replicas;
 
-/// How often it is looked whether the replicas are the same. Lower asks the storage more often than
-/// it has news; higher holds a migration up for that long after a sync that was quick.
+/// How often the sync state is polled. A shorter interval would poll faster than the state changes;
+/// a longer one would delay a migration after a quick sync.
 const SYNC_LOOK: Duration = Duration::from_millis(500);
 
-/// How long a replica may get nothing of what it lacks before whoever waits for it is told so.
-/// Lower gives up while the other node's daemon starts again; higher keeps the locks of a job that
-/// has nothing to wait for.
+/// How long a sync may make no progress before waiting for it fails. A shorter timeout would give
+/// up while the peer's daemon restarts; a longer one would keep a stuck job's locks for longer.
 const SYNC_STILL_MAX: Duration = Duration::from_secs(60);
 
-/// How a replica stands on this node.
+/// The state of this node's replica of `disk`.
 pub(crate) async fn state(
     env: &NodeEnv,
     disk: &Volume,
@@ -62,8 +61,8 @@ impl CallHandler for DiskSetRole {
         .boxed()
     }
 
-    /// Its role says it, unless something was to be forced: whether that was can only be found out
-    /// by forcing it again, which is absolute.
+    /// The replica's role shows whether the call took effect. It does not show whether `force` did,
+    /// so a forced call is repeated, which is idempotent.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             let attempted = format!("find out the role of {}", name_of(&self.disk));
@@ -109,7 +108,8 @@ impl CallHandler for DiskChangeReplica {
             };
             let attempted = format!("{verb} {}", name_of(&self.disk));
             if self.change == ReplicaChange::Confirm {
-                // Without storage of its own it has written to the other replica only.
+                // A replica whose storage has failed has written everything to its peer, so it
+                // passes.
                 let trouble = state(env, &self.disk, &attempted).await?.trouble;
                 let Some(trouble) = trouble.filter(|it| *it != ReplicaTrouble::StorageFailed)
                 else {
@@ -147,7 +147,8 @@ impl CallHandler for DiskChangeReplica {
     }
 }
 
-/// The next step may rely on the log to know that a replica has caught up.
+/// Reports the replicas now, because the next step may rely on the Raft log to know that a replica
+/// has caught up.
 async fn report(env: &NodeEnv) -> Result<CallOutcome, Fault> {
     replicas::report(env).await.map(|()| CallOutcome::default())
 }
@@ -162,7 +163,8 @@ impl CallHandler for NodeReportReplicas {
     }
 }
 
-/// The answer to a wait that ends before the sync, with Ganeti's line.
+/// The outcome of a wait that returns before the sync is complete. The missing data has shrunk from
+/// `before` to `missing` within `took`.
 fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> CallOutcome {
     let done = MiB(disk.size.0.saturating_sub(missing.0));
     let copied = MiB(before.0.saturating_sub(missing.0).max(1));
@@ -185,12 +187,12 @@ impl CallHandler for DiskAwaitSync {
             loop {
                 let MirrorState { role, in_sync, missing, trouble, .. } =
                     state(env, disk, &attempted).await?;
-                // Without a connection it cannot know what it lacks.
+                // A disconnected replica cannot know what it is missing.
                 if in_sync && trouble.is_none() {
                     return report(env).await;
                 }
-                // Its peer may have refused it before a step of this job gave both the same
-                // options. Or its machine has booted since that step.
+                // The peer may have refused the connection before a step of this job gave both the
+                // same options, or this machine may have rebooted since that step.
                 let is_idle = role.is_none() && trouble != Some(ReplicaTrouble::StorageFailed);
                 if (is_idle || trouble == Some(ReplicaTrouble::StandAlone))
                     && !replace(&mut reconnected, true)
@@ -224,7 +226,7 @@ impl CallHandler for DiskAwaitSync {
         .boxed()
     }
 
-    /// Waiting leaves nothing behind. One that has come to its end is over at once.
+    /// Waiting has no side effects. If the sync is complete, the repeated call returns immediately.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }

@@ -1,4 +1,4 @@
-//! Calls on the storage of the node: lists of it, and changes that concern no single disk.
+//! Handlers for listing and changing a node's storage as a whole.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -56,8 +56,7 @@ pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
     volumes.map(Fact::Volumes).map_err(refused)
 }
 
-/// Both calls are absolute and quick: to make them again is simpler than to find out what became of
-/// them.
+/// Both calls are idempotent and fast, so repeating them is simpler than checking their outcome.
 fn again() -> BoxFuture<'static, Recovery> {
     async { Recovery::NotStarted }.boxed()
 }

@@ -1,7 +1,8 @@
-//! Copying a disk from another node: one bulk stream for each part (row D121).
+//! Copies a disk from another node, with one bulk stream per range.
 //!
-//! The node that gets the copy asks for it, so every write is a fenced step of a job. The other
-//! node sends only a disk that the master has told it to offer, and only to the node that it named.
+//! The destination node pulls the data, so every write is a fenced step of a job. The source node
+//! sends only a disk that the master has told it to offer, and only to the node that the master
+//! named.
 
 use std::error::Error;
 use std::ops::Range;
@@ -28,13 +29,13 @@ use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 use crate::faults::disk_fault;
 
-/// How many bytes are collected for one turn of the thread that writes. Lower costs more turns;
-/// higher stalls the stream for longer meanwhile.
+/// How many bytes are collected for one call on the writing thread. Smaller batches cost more
+/// calls; larger ones stall the stream for longer.
 const BATCH_BYTES: usize = 1 << 20;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Which bytes of which disk are wanted.
+/// The header of a bulk stream that requests a byte range of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskPart {
     pub(crate) disk: DiskUuid,
@@ -89,7 +90,7 @@ impl CallHandler for DiskOffer {
     }
 }
 
-/// Sends a part. If that fails, the stream lacks its last frame, which the other node notices.
+/// Sends a range. On failure the stream lacks its final frame, which the receiver detects.
 pub(crate) async fn send_part(
     env: Arc<NodeEnv>,
     device: PathBuf,
@@ -113,7 +114,7 @@ pub(crate) async fn send_part(
     }
 }
 
-/// Reads enough for one turn of the thread that writes. Returns whether the stream has ended.
+/// Reads one batch for the writing thread. Returns whether the stream has ended.
 pub(crate) async fn next_batch(
     stream: &mut BulkStream,
     batch: &mut Vec<bytes::Bytes>,
@@ -121,7 +122,7 @@ pub(crate) async fn next_batch(
     let mut n_bytes = 0;
     while n_bytes < BATCH_BYTES {
         let Some(next) = stream.reader.read().await? else { return Ok(true) };
-        // Zeros fill a batch very slowly.
+        // Report progress per chunk, because zeros fill a batch very slowly.
         gantry_host::stall::made();
         n_bytes += next.len();
         batch.push(next);

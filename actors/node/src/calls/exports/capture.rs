@@ -1,4 +1,4 @@
-//! The temporary snapshots from which an export reads while the guest runs (D122).
+//! The temporary snapshots from which an export reads while the guest runs.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -16,7 +16,8 @@ use crate::faults::{disk_fault, guest_fault};
 
 const CAPTURE: &str = "capture the disks";
 
-/// Returns a warning. The caller lets the guest go, whatever happens here.
+/// Takes the snapshots, and returns an optional warning. The caller must resume the guest, even
+/// after a failure.
 async fn take(
     env: &NodeEnv,
     call: &InstanceCapture,
@@ -56,12 +57,12 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
             .await
             .map_err(|it| guest_fault(&it, "resume the guest"))
     };
-    // An earlier attempt may have left the guest paused, and snapshots of another moment.
+    // An earlier attempt may have left the guest paused, and stale snapshots.
     release().await?;
     for (_, snapshot) in &call.disks {
         let attempted = format!("remove the snapshot of {}", name_of(snapshot));
         let storage = storage_of(env, snapshot, &attempted)?;
-        // If it stays open, removing says so.
+        // If the snapshot stays open, removing it reports the error.
         let _open = await_closed(&*storage, snapshot).await;
         storage.remove(snapshot).await.map_err(|error| disk_fault(&error, &attempted))?;
     }

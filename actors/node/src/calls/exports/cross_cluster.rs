@@ -1,7 +1,7 @@
-//! Both ends of a move between clusters (X206).
+//! Both ends of an instance move between clusters.
 //!
-//! The node of the new cluster connects without a certificate, as a machine does that joins. It
-//! trusts the authority that the handshake names, and proves itself with the secret of the offer.
+//! The node of the destination cluster connects without a certificate, like a joining node. It
+//! trusts the CA that the handshake names, and authenticates with the secret of the offer.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -25,11 +25,11 @@ use crate::calls::disk::refuse_in_use;
 use crate::calls::disk::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
 
-/// What a stream carries.
+/// The header of a bulk stream, which selects what the source cluster sends.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Wanted {
     pub(crate) secret: String,
-    /// The name of a dump; `None` is the text of `config.ini`.
+    /// The name of a dump; `None` requests the text of `config.ini`.
     file: Option<String>,
     compression: u8,
 }
@@ -40,7 +40,8 @@ impl BulkKind for Wanted {
     type Header = Self;
 }
 
-/// With its length: a storage may have rounded the disk up, and the guest has used all of it.
+/// Opens a disk and returns its actual length. The storage may have rounded the size up, and the
+/// guest may have used all of it.
 async fn open(env: &NodeEnv, disk: &Volume) -> Result<(File, u64), Failure> {
     refuse_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
     let mut file = open_disk(env, disk, false).await?;
@@ -71,7 +72,7 @@ async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
     Ok(Content::Config(config.to_text()))
 }
 
-/// The part of the old cluster.
+/// Serves a request on the source cluster.
 pub(crate) async fn serve(env: Arc<NodeEnv>, wanted: Wanted, mut stream: BulkStream) {
     let env = &*env;
     let stream = &mut stream;
@@ -94,7 +95,8 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, wanted: Wanted, mut stream: BulkStr
     }
 }
 
-/// The stream ends with the link. It is no session, so the time limit of joiners does not apply.
+/// Connects to the source cluster. The stream ends when the link is dropped. It is not a session,
+/// so the time limit for joining nodes does not apply.
 pub(crate) async fn connect(
     handshake: &PrivateParams,
     file: Option<String>,
@@ -137,7 +139,7 @@ async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
     })
 }
 
-/// Asks the old cluster for the instance.
+/// Fetches the description of the offered instance from the source cluster.
 pub(crate) async fn look(handshake: &PrivateParams) -> Fact {
     match describe(handshake).await {
         Ok(found) => Fact::Export(Some(Box::new(found))),

@@ -1,8 +1,10 @@
-//! Moves the dump of a disk between its device or the script of its OS and the file of an export,
-//! which may be on another node. Nothing is stored on the way.
+//! Streams disk dumps for export and import.
 //!
-//! The node of the export answers a stream that it receives with nothing, or with why it has
-//! failed. Before a dump that it sends, it says the same in one line.
+//! A dump flows between the disk's device (or the OS script) and the export file, which may be on
+//! another node. Nothing is stored in between.
+//!
+//! The node that has the export sends a status: an empty message for success, or the reason for the
+//! failure. It sends the status after a dump that it receives, and before a dump that it sends.
 
 use std::fs::File;
 use std::io;
@@ -37,16 +39,16 @@ use crate::env::NodeEnv;
 use crate::faults::disk_fault;
 use crate::tables::grants::DumpFile;
 
-/// Longer than any dump. One that stalls is given up by the call's timeout.
+/// Longer than any dump takes. The call's timeout ends a dump that stalls.
 pub(crate) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// How long the other node may take to say why it has stopped reading.
+/// How long the other node may take to report why it stopped reading.
 const VERDICT_TIME: Duration = Duration::from_secs(10);
 
-/// More than any reason for a failure.
+/// Longer than any error message.
 const VERDICT_BYTES_MAX: usize = 4096;
 
-/// Ends the verdict.
+/// Terminates the status message.
 const END: u8 = 0;
 
 pub(crate) enum Source<'a> {
@@ -63,7 +65,7 @@ pub(crate) enum Sink<'a> {
 #[error("it was canceled")]
 pub(crate) struct Canceled;
 
-/// Only a script knows how long its dump will be.
+/// The total is unknown if an OS script produces or consumes the dump.
 fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
     Progress {
         activity: Activity::Dump { disk: call.disk.index },
@@ -73,7 +75,7 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
     }
 }
 
-/// What limits a transfer, and for which call it reports its progress.
+/// The deadline of a transfer, and the call for which it reports progress.
 pub(crate) struct Oversight<'a>(Patience, Option<&'a InstanceDump>);
 
 impl From<Patience> for Oversight<'_> {
@@ -83,7 +85,7 @@ impl From<Patience> for Oversight<'_> {
 }
 
 impl<'a> Oversight<'a> {
-    /// For the side that has no call: it ends with the stream.
+    /// For the serving node, which has no call. The transfer ends with the stream.
     pub(crate) fn none() -> Self {
         Self(DUMP_TIME.into(), None)
     }
@@ -93,6 +95,7 @@ impl<'a> Oversight<'a> {
     }
 }
 
+/// Copies a dump from `source` to `sink`, and finishes the sink.
 pub(crate) async fn carry(
     env: &NodeEnv,
     mut source: Source<'_>,
@@ -148,13 +151,15 @@ pub(crate) async fn carry(
     }
 }
 
+/// Sends the status message: the text of `failure`, or nothing for success.
 pub(crate) async fn say(stream: &mut BulkStream, why: Option<&Failure>) -> Result<(), Failure> {
     let why = why.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
     let text = why.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
     Ok(stream.writer.write(text.collect()).await?)
 }
 
-/// Returns what has come behind the verdict, or the failure that it names.
+/// Reads the status message. The inner result has the bytes that followed it, or the failure that
+/// the other node reported.
 pub(crate) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
     let mut why = Vec::new();
     while why.len() <= VERDICT_BYTES_MAX {
@@ -170,7 +175,7 @@ pub(crate) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failur
     Err("the other node did not answer".into())
 }
 
-/// The part of the node that keeps the export.
+/// Receives or sends a dump on the node that stores the export.
 pub(crate) async fn serve(
     env: Arc<NodeEnv>,
     peer: NodeUuid,
@@ -236,7 +241,8 @@ async fn export(
     }
 }
 
-/// The other node is silent while it reads the dump back. This grants it a second for each MiB.
+/// Waits while the other node reads the dump back, during which it sends nothing. Allows one second
+/// per MiB, plus ten minutes.
 async fn allow_read_back(size: MiB) {
     for _ in 0..size.0.div_ceil(60) + 10 {
         gantry_host::stall::made();
@@ -290,7 +296,7 @@ async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<Call
         }
     };
     let moved = moved.await;
-    // If it stays open, detaching says so.
+    // If the device stays open, detaching it produces a warning.
     let _open = await_closed(&*storage, &call.disk).await;
     let warnings = detach_all(env, std::slice::from_ref(&call.disk)).await;
     moved.map_err(|error| failed(&error, attempted))?;
@@ -317,7 +323,7 @@ async fn scripted(
     let pipe = os_script::Pipe { end: theirs, disk: call.disk.uuid };
     let (ran, moved) = tokio::join!(os_script::run_on_disks(script, env, Some(pipe)), moving);
     let Err(error) = moved else { return ran };
-    // Whichever of the two fails first makes the other one fail too.
+    // Whichever side fails first makes the other side fail too.
     match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::BrokenPipe) => {
             ran.and(Err(failed(&"the script did not read the whole dump".into(), attempted)))

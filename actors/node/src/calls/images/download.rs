@@ -1,4 +1,4 @@
-//! Downloads a new image with curl, and verifies it before anything interprets it.
+//! Downloads a new image with curl, and verifies it before anything parses it.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,13 +18,13 @@ use crate::env::NodeEnv;
 use crate::storage::images::{ImageFiles, open_allowed};
 use crate::tables::downloads::{Download, DownloadError, explain_failure};
 
-/// Longer than any download. One that stalls is ended by curl.
+/// Longer than any download takes. curl aborts a download that stalls.
 const DOWNLOAD_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// A signature of a large image takes minutes. Must be below the time in which a call stalls.
+/// Checking a large image's signature takes minutes. Must be below the call's stall timeout.
 const SIGNATURE_TIME: Duration = Duration::from_secs(9 * 60);
 
-/// More than any list of checksums, signature or header of a response.
+/// Larger than any checksum list, signature or set of response headers.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 
 const PROXY_VARIABLES: [&str; 5] =
@@ -50,7 +50,7 @@ fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
     command.inherit_env(&PROXY_VARIABLES).args(["--url", url])
 }
 
-/// The small files first: a mistake in their names is noticed at once.
+/// Fetches the small files first, so that a mistake in their URLs shows at once.
 fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
     let ImageSource { image, checksums, signature, .. } = source.clone();
     let programs = env.programs.clone();
@@ -82,13 +82,14 @@ fn read_text(path: &Path) -> io::Result<String> {
 fn progress(files: &ImageFiles) -> Progress {
     let done = files.path(IMAGE).metadata().map_or(0, |file| file.len());
     let headers = read_text(&files.path(HEADERS)).unwrap_or_default().to_lowercase();
-    // After redirections, the last response counts.
+    // After redirects, only the last response counts.
     let mut last = headers.lines().rev().take_while(|line| !line.starts_with("http/"));
     let total = last.find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
     Progress { activity: Activity::Download, done, total, seconds_left: None }
 }
 
-/// Returns the progress if the download has not ended after `time`.
+/// Waits for a download, starting it if necessary. Returns its progress if it is still running
+/// after `timeout`.
 pub(crate) async fn wait(
     env: &NodeEnv,
     image: ImageUuid,
@@ -107,7 +108,8 @@ pub(crate) async fn wait(
     }
 }
 
-/// A file of the node is copied among the downloads, so that it cannot change after the check.
+/// Returns the path of `part` in the image's directory. A local file is copied there first, so that
+/// it cannot change after it was verified.
 fn locate(
     place: &str,
     (files, part): (&ImageFiles, &str),
@@ -120,7 +122,7 @@ fn locate(
     Ok(files.path(part))
 }
 
-/// Returns the file with the image, and lines for the job's log.
+/// Checks the signature and the checksums. Returns the image file and lines for the job log.
 pub(crate) async fn verify(
     env: &NodeEnv,
     files: &ImageFiles,

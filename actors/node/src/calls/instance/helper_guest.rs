@@ -1,4 +1,4 @@
-//! Helper guests, which run an untrusted `create` script or zero free space (D123, D124).
+//! Helper guests, which run an untrusted `create` script or zero the free space of disks.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -32,22 +32,22 @@ use crate::tables::metadata::Answers;
 
 const ATTEMPTED: &str = "run the helper guest";
 
-/// Pause between two looks at the guest. Higher delays a cancel.
+/// How often the guest is checked. Higher delays cancellation.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
-/// An OS definition has a few files.
+/// Packing is quick, because an OS definition has only a few files.
 const PACK_TIME: Duration = Duration::from_secs(5 * 60);
 
 fn files_of(env: &NodeEnv, spec: &GuestSpec) -> ImageFiles {
     ImageFiles::of(&env.state_dir, ImageUuid(spec.instance.0))
 }
 
-/// It has private parameters.
+/// The directory in which the package is assembled. It contains private OS parameters.
 fn package_dir(env: &NodeEnv, spec: &GuestSpec) -> PathBuf {
     env.state_dir.join(format!("helper-{}", spec.instance))
 }
 
-/// As Linux names them. The first one is the helper's own.
+/// The paths of the instance's disks inside a Linux helper guest, whose boot disk comes first.
 fn disk_paths(spec: &GuestSpec, n_disks: usize) -> Vec<PathBuf> {
     let is_virtio =
         matches!(&spec.hvparams, HvParams::Kvm(it) if it.disk_type == DiskType::Paravirtual);
@@ -55,8 +55,8 @@ fn disk_paths(spec: &GuestSpec, n_disks: usize) -> Vec<PathBuf> {
     ('b'..='z').take(n_disks).map(|letter| format!("{prefix}{letter}").into()).collect()
 }
 
-/// Packs the definition as `os`, and its variables as `environment`. Secret parameters are left
-/// out, because this is a file; the guest can ask for them.
+/// Packs the OS definition as `os` and its variables as `environment`. Secret parameters are not
+/// written to this file; the guest can request them from the metadata service.
 async fn pack(
     env: &NodeEnv,
     spec: &GuestSpec,
@@ -165,7 +165,8 @@ async fn boot(
     await_end((env, call), events, answers.as_deref()).await
 }
 
-/// The last lines of its console, unless it was told something that it could have printed.
+/// Returns the last lines of the guest's console, unless the guest was given private or secret
+/// parameters, which it could have printed.
 async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Vec<String> {
     let has_hidden =
         call.script.as_ref().is_some_and(|(it, _)| os_script::hidden(it).names().next().is_some());
@@ -177,7 +178,7 @@ async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Ve
     lines.iter().map(|line| format!("helper: {line}")).collect()
 }
 
-/// Kills the guest, and gives up its disks. Returns warnings.
+/// Kills the guest, removes its files and detaches its disks. Returns warnings.
 async fn end(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
     let hypervisor = env.hypervisors.get(spec.hvparams.kind())?;
     if hypervisor.query(spec.instance).await?.is_some_and(|it| it.epoch == spec.epoch) {
@@ -218,7 +219,7 @@ impl CallHandler for InstanceRunHelper {
         act(env, self).boxed()
     }
 
-    /// The rollback must not begin while the guest runs, and nothing else would end it.
+    /// Kills the guest: the rollback must not start while it runs, and nothing else would stop it.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             Recovery::Unknown(match end(env, &self.spec).await {

@@ -26,7 +26,8 @@ impl CallHandler for InstanceHotplug {
             let changed = match &self.change {
                 Hotplug::AddDisk(volume) => {
                     let hotplug = hotplug()?;
-                    // It stays attached after a failure, until the guest stops or it is removed.
+                    // After a failure the disk stays attached until the guest stops or it is
+                    // removed.
                     let device = attach(env, volume, Some(&guest.name)).await;
                     let device = device.map_err(|error| disk_fault(&error, attempted))?;
                     let plugged =
@@ -62,7 +63,7 @@ impl CallHandler for InstanceHotplug {
         .boxed()
     }
 
-    /// A repetition finishes what is half done, and changes nothing else.
+    /// Repeating the call completes a partial change, and has no other effect.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }

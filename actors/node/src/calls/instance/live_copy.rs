@@ -1,4 +1,4 @@
-//! The call that copies the disks of a running guest, here or to another node.
+//! Live block copy: copies the disks of a running guest, locally or to another node.
 
 use std::time::Duration;
 
@@ -29,18 +29,18 @@ use crate::tables::arrivals::Coming;
 use crate::transfer::incoming::GuestDisk;
 use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
 
-/// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.
+/// How often the hypervisor is polled for progress. Higher delays the end of every copy.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 const ATTEMPTED: &str = "copy the disks of the running guest";
 const VERIFY: &str = "read the disks and their copies";
 
-/// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
+/// Connects a disk stream from the guest's source node to the hypervisor that accepted the guest.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
     Tunnels::of(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
 }
 
-/// The way to the disks on the other node.
+/// Opens connections to the disks on the target node.
 struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
 
 impl Passage for Tunnel<'_> {
@@ -54,7 +54,7 @@ impl Passage for Tunnel<'_> {
     }
 }
 
-/// Waits until the copies are current, or returns their progress when the time is over.
+/// Waits until the copies have caught up. Returns their progress if the deadline passes first.
 pub(crate) async fn await_copies(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
@@ -102,7 +102,7 @@ async fn begin(
     copies.begin(call.instance, &all).await.map_err(refused)
 }
 
-/// Ends whatever copies and views there are, and lets a guest continue that is held.
+/// Cancels all block copies, closes all fleecing images, and resumes the guest if it is quiesced.
 pub(crate) async fn let_go(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
@@ -116,7 +116,8 @@ pub(crate) async fn let_go(
     holds.release(instance).await.and(abandoned)
 }
 
-/// The configuration names the copies already, so the guest must not write to its old disks again.
+/// Switches the guest to the copies, or kills it if that fails. The configuration already names the
+/// copies, so the guest must not write to its old disks again.
 async fn switch(
     hypervisor: &dyn Hypervisor,
     call: &InstanceCopyDisks,
@@ -136,7 +137,8 @@ async fn switch(
     Ok(CallOutcome { warnings: vec![warning], ..CallOutcome::default() })
 }
 
-/// A hypervisor may have made holes in files whose space was reserved. Returns warnings.
+/// Reserves the space of file disks again, because the hypervisor may have punched holes in them.
+/// Returns warnings.
 async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
     let mut warnings = Vec::new();
     for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_files()) {

@@ -1,11 +1,12 @@
-//! Compares the disks of a running guest with the copies that its hypervisor keeps current.
+//! Compares the disks of a running guest with the copies that its hypervisor keeps in sync.
 //!
-//! Each block of both is read from its storage. If they differ, the copy may only be behind, so the
+//! Each block is read from both storages. If they differ, the copy may just be lagging, so the
 //! block is read again until it matches or the guest overwrites it. Blocks that do neither are
 //! compared once more while the guest is paused and the copy has caught up. Only that comparison
 //! can report damage.
 //!
-//! What the guest writes after a block was read is not read back, like its writes after the switch.
+//! Data that the guest writes after a block was read is not verified, nor are writes after the
+//! switch.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -29,19 +30,19 @@ use crate::calls::exports::dump::Canceled;
 use crate::env::NodeEnv;
 use crate::tables::arrivals::Coming;
 
-/// The bytes that are read at once. Lower costs more round trips, higher more memory.
+/// How many bytes are read at once. Lower costs more round trips, higher more memory.
 const CHUNK_BYTES: u64 = 8 << 20;
 
-/// How many chunks may wait for their second reading. Higher can lengthen the pause of the guest;
-/// lower waits for the copy more often.
+/// How many chunks may wait to be read again. Higher can pause the guest for longer; lower waits
+/// for the copy more often.
 const PENDING_CHUNKS_MAX: usize = 16;
 
-/// How often blocks that differ are read again before the guest is paused, and the time between.
-/// QEMU looks for new writes every 100 ms.
+/// How many times differing blocks are read again before the guest is paused, and the interval.
+/// QEMU checks for new writes every 100 ms.
 const RETRIES_MAX: usize = 15;
 const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 
-/// How long the guest stays paused for a storage or a node that does not answer.
+/// How long the guest stays paused if a storage or a node does not answer.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +138,7 @@ struct Difference {
 }
 
 impl Reading {
-    /// In the order of their offsets.
+    /// Returns the differing blocks, sorted by offset.
     fn differences(&self) -> Vec<Difference> {
         let offsets = self.bytes.clone().step_by(CHECKSUM_BLOCK_BYTES as usize);
         offsets
@@ -147,7 +148,7 @@ impl Reading {
             .collect()
     }
 
-    /// Those of the earlier differences that still exist, although the guest has not written there.
+    /// Returns the `earlier` differences that still exist and that the guest has not overwritten.
     fn remaining(&self, earlier: &[Difference]) -> Vec<Difference> {
         let is_old = |difference: &Difference| {
             let found = earlier.binary_search_by_key(&difference.offset, |old| old.offset);
@@ -157,7 +158,7 @@ impl Reading {
     }
 }
 
-/// A guest whose disks are being copied.
+/// Verifies the disk copies of one guest.
 #[derive(Clone, Copy)]
 pub(crate) struct Verifier<'a> {
     pub(crate) env: &'a NodeEnv,
@@ -168,8 +169,8 @@ pub(crate) struct Verifier<'a> {
 }
 
 impl Verifier<'_> {
-    /// Compares pairs of an original and its copy as if they were one disk, from the byte `offset`
-    /// on. Returns where to continue if the time is over first.
+    /// Compares the (original, copy) pairs as if they were one disk, starting at byte `offset`.
+    /// Returns the offset at which to continue if the deadline passes first.
     pub(crate) async fn verify(
         self,
         disks: &[(&Volume, &Volume)],
@@ -177,7 +178,7 @@ impl Verifier<'_> {
         patience: Patience,
     ) -> Result<Option<u64>, Failure> {
         let compared = self.compare(disks, offset, patience).await;
-        // All of them, because an attempt that was interrupted may have attached others.
+        // Detach all disks, because an interrupted attempt may have attached others.
         let detached = self.detach(disks).await;
         let next = compared?;
         detached?;
@@ -190,7 +191,7 @@ impl Verifier<'_> {
         offset: u64,
         mut patience: Patience,
     ) -> Result<Option<u64>, Failure> {
-        // An earlier attempt may have ended during its pause.
+        // An earlier attempt may have left the guest paused.
         self.hypervisor.holds()?.release(self.instance).await?;
         let mut disk_start = 0;
         for (original, copy) in disks {
@@ -278,7 +279,7 @@ impl<'a> DiskPair<'a> {
         Ok((offset < bytes.end).then_some(offset))
     }
 
-    /// Takes the differences of some chunks, and fails if any of them is damage.
+    /// Rechecks the differences of some chunks, and fails if a block of the copy is damaged.
     async fn resolve(&self, mut pending: Vec<Vec<Difference>>) -> Result<(), Failure> {
         for _ in 0..RETRIES_MAX {
             if pending.is_empty() {
@@ -338,7 +339,7 @@ impl<'a> DiskPair<'a> {
             }
         };
         let original = read_checksums(env, self.original.clone(), bytes.clone());
-        // Both end before a device is detached, even if one fails.
+        // Both reads must finish before a device is detached, even if one fails.
         let (original, copy) = futures_util::future::join(original, copy).await;
         gantry_host::stall::made();
         Ok(Reading { bytes, original: original?, copy: copy? })
@@ -359,12 +360,12 @@ mod tests {
 
     const BLOCK: u64 = CHECKSUM_BLOCK_BYTES;
 
-    /// Of the blocks 10 to 12.
+    /// A reading of blocks 10 to 12.
     fn reading(original: [u32; 3], copy: [u32; 3]) -> Reading {
         Reading { bytes: 10 * BLOCK..13 * BLOCK, original: original.into(), copy: copy.into() }
     }
 
-    /// The blocks that remain after the copy of block 11 has differed.
+    /// The blocks that still differ in `next`, after block 11 differed in the first reading.
     fn remaining_after(next: &Reading) -> Vec<u64> {
         let earlier = reading([1, 2, 3], [1, 0, 3]).differences();
         assert_eq!(span(&earlier), 11 * BLOCK..12 * BLOCK);

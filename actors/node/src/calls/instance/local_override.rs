@@ -1,10 +1,12 @@
-//! What somebody at the machine has done to a guest when no master can.
+//! Local overrides: an operator on the node starts or stops a guest without the master.
 //!
-//! The same effects as those of a job's calls, without its tokens: there is no reign, and no new
-//! run epoch, which only the log gives. So a guest is started under the epoch that this node began
-//! last: when the log has passed it meanwhile, every other start is the newer one, and this guest
-//! is known for what it is. Deliberately absent: who may ask for it, and the order among the calls
-//! of a guest (`actors/local`, `actors/instance`).
+//! The effects are the same as those of a job's calls, but there are no fencing tokens: no master
+//! term and no new run epoch, which only the Raft log can issue. The guest is therefore started
+//! under the last epoch that this node started. If the log has issued a later epoch since, that
+//! start is the newer one, and this guest is recognized as stale.
+//!
+//! `actors/local` decides who may request an override, and `actors/instance` orders it among the
+//! guest's calls.
 
 use std::time::Duration;
 
@@ -21,22 +23,22 @@ use crate::env::NodeEnv;
 use crate::faults::guest_fault;
 use crate::journal::LastStart;
 
-/// How long a start may take. One that has to attach disks and make interfaces takes seconds; lower
-/// gives up on a busy machine, higher keeps somebody waiting at three in the morning.
+/// How long a start may take. Attaching disks and creating interfaces takes seconds. Lower fails on
+/// a busy machine; higher keeps the operator waiting during an emergency.
 pub(crate) const LOCAL_START_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// What is to be done.
+/// The requested action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PastMaster {
     Start,
     Stop {
         timeout: Millis,
-        /// It has waited for another stop, which it gave no more time than this.
+        /// This stop has waited for another stop, whose timeout it capped at `timeout`.
         after_another: bool,
     },
 }
 
-/// Does it, recorded before and after. Gives lines for whoever asked.
+/// Performs a local override, and journals it before and after. Returns notes for the operator.
 pub(crate) async fn act_past_master(
     env: &NodeEnv,
     instance: InstanceUuid,
@@ -71,7 +73,7 @@ async fn start(
     };
     let is = |state| guest.as_ref().filter(|guest| guest.state == state);
     let ended = is(GuestState::Shutdown);
-    // One that was left before its first instruction begins now.
+    // A guest that was left paused before its first instruction is resumed now.
     let is_paused = is(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
     if is(GuestState::Moved).or(is(GuestState::Leaving)).is_some() {
         let text = format!(
@@ -101,7 +103,7 @@ async fn start(
     let act = act_of(env, LocalActKind::Start, &spec.name, (instance, spec.epoch), forced);
     recorded(env, act, async {
         let attempted = format!("start instance {}", spec.name);
-        // Its hypervisor still holds what is left of the last run.
+        // The hypervisor still has the remains of the last run.
         if let Some(ended) = ended {
             stop_call(ended, None, Millis(0)).act(env).await?;
         }
@@ -168,7 +170,7 @@ fn act_of(
     LocalAct { number: 0, at: env.now(), kind, instance, name, epoch, forced, end }
 }
 
-/// Has it on disk that this is done, then does it.
+/// Journals the action, runs `effect`, and journals the result.
 async fn recorded(
     env: &NodeEnv,
     act: LocalAct,
@@ -195,7 +197,7 @@ async fn recorded(
     Ok(notes)
 }
 
-/// What became of acts that an earlier run of the daemon did not see to their end: the guests tell.
+/// Derives the outcome of actions that an earlier daemon left unfinished from the guests' states.
 pub(crate) fn ends_of_open(acts: &[LocalAct], guests: &[GuestReport]) -> Vec<(u64, LocalActEnd)> {
     let open = acts.iter().filter(|act| act.end == LocalActEnd::Open);
     open.map(|act| {

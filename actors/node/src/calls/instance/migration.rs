@@ -1,4 +1,4 @@
-//! Calls to guests that move while they run.
+//! Node calls for live migration.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -29,15 +29,16 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_
     match hypervisor(env, kind, attempted) {
         Ok(hypervisor) => match hypervisor.capabilities().live_migration {
             Some(moves) => moves.recover(intent).await,
-            // It cannot have begun.
+            // The migration cannot have started.
             None => Recovery::NotStarted,
         },
         Err(fault) => Recovery::Unknown(fault.one_line()),
     }
 }
 
-/// The guest still executes on the other node. A replica that is not shared any more, because its
-/// machine has started again since, must not be taken for this node alone.
+/// Checks that every mirrored disk is still shared, because the guest still runs on the source
+/// node. A replica stops being shared when its machine reboots, and this node must not then take it
+/// for exclusive use.
 async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Result<(), Fault> {
     for replica in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
         if mirror::state(env, replica, attempted).await?.role != Some(MirrorRole::Shared) {
@@ -112,7 +113,7 @@ impl CallHandler for InstanceMigrate {
             let attempted = format!("move instance {} to another node", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             if self.stage == MigrationStage::Switch {
-                // First, because work that waits between two calls may hold the guest's lock.
+                // Do this first: a transfer that waits between two calls may hold the guest's lock.
                 env.departures.end(self.instance);
                 let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
@@ -157,17 +158,18 @@ impl CallHandler for InstanceResume {
             let Some(post_copy) = self.rest_from.and(moves.post_copy()) else {
                 return Ok(CallOutcome::default());
             };
-            // The guest runs, so this call has succeeded. Without an answer the master asks again.
+            // The guest runs, so this call has succeeded. If there is no answer, the master
+            // retries.
             Ok(post_copy.lacks_memory(self.instance).await.map(Self::outcome).unwrap_or_default())
         }
         .boxed()
     }
 
-    /// One that does not execute may be continued again, also if it has ended since.
+    /// It is safe to resume a guest again if it is not running, even if it has exited since.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             if self.rest_from.is_some() {
-                // This daemon does not know yet whom to expect.
+                // The restarted daemon does not know yet which node sends the remaining memory.
                 return Recovery::NotStarted;
             }
             let attempted = "check whether a guest has resumed";

@@ -1,5 +1,5 @@
-//! The call for snapshots. It goes to the actor of the guest, because all disks are captured while
-//! the guest is held once.
+//! The node call for user snapshots. It goes to the guest's actor, because the guest is quiesced
+//! once for all of its disks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::calls::{CallHandler, disk};
 use crate::env::NodeEnv;
 use crate::faults::{disk_fault, guest_fault};
 
-/// Longer than any copy. One that stalls is given up by the call's timeout.
+/// Longer than any copy takes. The call's timeout ends a copy that stalls.
 const COPY_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 const TAKE: &str = "take the snapshot";
@@ -60,7 +60,8 @@ async fn take_at_rest(call: &InstanceSnapshot, disks: &[&Stored<'_>]) -> Result<
     Ok(())
 }
 
-/// The caller lets the guest go, whatever happens here.
+/// Takes the snapshot. `guest` is the hypervisor if the guest is running. The caller resumes the
+/// guest afterwards, even after a failure.
 async fn take(
     (env, guest): (&NodeEnv, Option<&dyn Hypervisor>),
     call: &InstanceSnapshot,
@@ -96,7 +97,7 @@ async fn take(
     let copier = (!copies.is_empty()).then(|| hypervisor.copies()).transpose().map_err(refused)?;
     if let Some(copier) = copier {
         copier.begin(instance, &copies).await.map_err(refused)?;
-        // A shutdown that waits for this job shortens the time, but does not end the copy.
+        // A shutdown that waits for this job shortens the deadline, but does not end the copy.
         while await_copies(hypervisor, instance, env.stops.patience(instance, COPY_TIME))
             .await?
             .is_some()
@@ -157,7 +158,7 @@ impl CallHandler for InstanceSnapshot {
         act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
     }
 
-    /// Whether all disks were captured at the same moment cannot be found out afterwards.
+    /// Starts over, because nothing shows whether all disks were captured at the same time.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         again()
     }

@@ -1,4 +1,4 @@
-//! Scripts of operators around opcodes (X95, X96, X98).
+//! Runs the operator's hook scripts before and after opcodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use crate::calls::CallHandler;
 use crate::env::{NodeEnv, pool_fault};
 use crate::scripts::Script;
 
-/// Most bytes of output that the log of a job gets from one call; the failures themselves are all
-/// named. Each script has at most 4 KiB anyway, so that less would cut what two of them say; more
-/// would let a directory of failing scripts fill the log, which keeps it for weeks.
+/// The most script output that one call adds to the job log; every failure is still listed. Each
+/// script yields at most 4 KiB, so a lower limit would cut off the output of just two scripts. A
+/// higher one would let a directory of failing scripts fill the log, which is kept for weeks.
 const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// As Ganeti's.
+/// The `PATH` of hook scripts, as in Ganeti.
 const HOOKS_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
 
-/// The version of what scripts are told.
+/// The version of the hooks interface (`GANETI_HOOKS_VERSION`).
 const HOOKS_VERSION: &str = "2";
 
-/// Which scripts there are for a hook.
+/// Lists the pre and post scripts of a hook.
 pub(crate) async fn hooks_there(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
     let names = |scripts: Vec<Script>| scripts.into_iter().map(|script| script.name).collect();
     Ok(HookScripts {
@@ -44,8 +44,8 @@ async fn find(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
     found.map_err(|error| pool_fault(&error, &attempted))
 }
 
-/// Runs the scripts for something that this machine does as the master, and says so in the log of
-/// the daemon: there is no job. Those that refuse, where they run before.
+/// Runs the hook scripts for an action that this machine takes as the master. There is no job, so
+/// warnings go to the daemon's log. Returns the pre hooks that failed.
 pub(crate) async fn run_as_master(
     env: &NodeEnv,
     hook: MasterHook,
@@ -108,7 +108,7 @@ impl CallHandler for NodeRunHooks {
         .boxed()
     }
 
-    /// Nothing tells what scripts have done.
+    /// There is no way to find out what the scripts have done.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         let directory = self.phase.directory(&self.hook);
         let why = format!(
@@ -131,7 +131,7 @@ fn variables(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
     call.env.clone().into_iter().chain(own).collect()
 }
 
-/// Why a script counts as failed. `output` is what it has printed, on one line.
+/// Why a script counts as failed. `output` is what the script printed, on one line.
 #[derive(Debug, thiserror::Error)]
 enum ScriptError {
     #[error("not run: earlier scripts used up the time limit")]
@@ -144,7 +144,7 @@ enum ScriptError {
     Execution(#[source] CommandError),
 }
 
-/// Runs a script, and kills it at `until`.
+/// Runs a script, and kills it at `deadline`.
 async fn run(
     env: &NodeEnv,
     script: &Script,
@@ -168,7 +168,7 @@ async fn run(
     }
 }
 
-/// Both outputs on one line of printable ASCII, escaped as Ganeti does it.
+/// Joins stdout and stderr into one line of printable ASCII, escaped as in Ganeti.
 fn said(stdout: &str, stderr: &str) -> String {
     let both = [stdout, stderr].map(str::trim).into_iter().filter(|text| !text.is_empty());
     let mut said = String::new();
@@ -186,7 +186,7 @@ fn said(stdout: &str, stderr: &str) -> String {
     said
 }
 
-/// In Ganeti's words.
+/// Formats a failure with Ganeti's wording.
 fn warning(failure: &HookFailure) -> String {
     let output = if failure.output.is_empty() { "(no output)" } else { &failure.output };
     format!("On {} script {} failed, output: {output}", failure.node, failure.script)

@@ -1,4 +1,4 @@
-//! Calls that act on the node's machine as a whole: its restricted commands, and its reset.
+//! Node calls that run restricted commands and power-cycle the machine.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -17,8 +17,8 @@ use crate::calls::CallHandler;
 use crate::env::{NodeEnv, pool_fault};
 use crate::shell;
 
-/// The time between the answer and the reset, as in Ganeti. Lower and a master that resets itself
-/// may not have recorded the end of the job.
+/// The delay between the answer and the reset, as in Ganeti. If it were lower, a master that resets
+/// itself might not have recorded the end of the job yet.
 const RESET_AFTER: Duration = Duration::from_secs(5);
 
 impl CallHandler for NodeRunRestricted {
@@ -36,7 +36,7 @@ impl CallHandler for NodeRunRestricted {
         .boxed()
     }
 
-    /// Nothing tells what a program has done.
+    /// There is no way to find out what the command has done.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         let why = format!("the node lost track of {}, which may have run", self.command);
         async { Recovery::Unknown(why) }.boxed()
@@ -49,7 +49,7 @@ impl CallHandler for NodePowerCycle {
             if env.boot_id().await? != self.boot {
                 return Ok(CallOutcome::with_notes(vec!["the machine has booted since".into()]));
             }
-            // The nodes of a demo must not reset the laptop that they run on.
+            // The nodes of a demo cluster must not reset the machine that they run on.
             if env.state_dir != Path::new(DEFAULT_STATE_DIR) {
                 let text =
                     format!("only a daemon that uses {DEFAULT_STATE_DIR} resets its machine");
@@ -70,7 +70,7 @@ impl CallHandler for NodePowerCycle {
         .boxed()
     }
 
-    /// The id of the boot makes a repetition harmless.
+    /// The boot ID makes it safe to repeat the call.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async { Recovery::NotStarted }.boxed()
     }

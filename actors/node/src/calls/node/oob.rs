@@ -1,4 +1,4 @@
-//! The call to the out-of-band helper (X201).
+//! The node call that runs the out-of-band helper.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use gantry_model::rpc::calls::{Answered, CallOutcome, NodeOob, Recovery};
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;
 
-/// How long the helper may take to say what became of an earlier call. Below the time that a
-/// recovery has, so that the reason is the helper's.
+/// How long the helper may take to report the power status during a recovery. Below the recovery's
+/// own timeout, so that the reported error is the helper's.
 const LOOK: Duration = Duration::from_secs(50);
 
 impl CallHandler for NodeOob {
@@ -26,8 +26,8 @@ impl CallHandler for NodeOob {
         .boxed()
     }
 
-    /// A machine is on or off however often it is switched so; whether it was switched off and on
-    /// again cannot be seen.
+    /// Powering on and off is idempotent, and the result can be queried. A power cycle leaves no
+    /// trace.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
             let wanted = match self.action {
@@ -71,7 +71,7 @@ async fn ask(
     })
 }
 
-/// Parts of which somebody should know, in Ganeti's words.
+/// Returns a warning, with Ganeti's wording, for each health item that needs attention.
 fn warnings(call: &NodeOob, answer: &OobAnswer) -> Vec<String> {
     let OobAnswer::Health(items) = answer else { return Vec::new() };
     let bad = |status| matches!(status, HealthStatus::Warning | HealthStatus::Critical);
