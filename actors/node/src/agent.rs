@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::actors::{ActorRefs, LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::calls::{
     ChecksumRequest, DiskPart, ImageCopy, Wanted, receive_disk, send_checksums, send_part,
-    serve_abroad, serve_dump, serve_image,
+    serve_cross_cluster, serve_dump, serve_image,
 };
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
@@ -72,7 +72,7 @@ pub struct NodeSide {
 
 impl std::fmt::Debug for NodeSide {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeSide").field("node", &self.env.node).finish_non_exhaustive()
+        f.debug_struct("NodeAgent").field("node", &self.env.node).finish_non_exhaustive()
     }
 }
 
@@ -80,7 +80,7 @@ impl std::fmt::Debug for NodeSide {
 /// the stream end, and its job fails or retries.
 fn spawn(env: &NodeEnv, serve: impl Future<Output = ()> + Send + 'static) {
     if let Some(tasks) = env.tasks.get() {
-        let _refused = tasks.spawn(serve);
+        let _ignored = tasks.spawn(serve);
     }
 }
 
@@ -93,11 +93,11 @@ impl NodeSide {
     pub async fn open_journal(system: &System, config: &NodeConfig) -> Result<Journal, StartError> {
         let platform = system.platform();
         let medium = config.journal.clone();
-        let place = medium.clone();
-        let until = platform.clock().now() + OPEN_DEADLINE;
-        let open = move || Journal::open_on(place);
+        let location = medium.clone();
+        let deadline = platform.clock().now() + OPEN_DEADLINE;
+        let open = move || Journal::open_on(location);
         let opened =
-            platform.blocking(BlockingClass::Disk, "open the journal", "node", until, open);
+            platform.blocking(BlockingClass::Disk, "open the journal", "node", deadline, open);
         opened.await.map_err(|_| StartError::NoThread(medium))?.map_err(StartError::Journal)
     }
 
@@ -133,18 +133,18 @@ impl NodeSide {
             return Err(error);
         }
         system.set_activator("instance", activator(Arc::clone(&env), Arc::clone(&refs)));
-        let desk_env = Arc::clone(&env);
-        let desk_refs = Arc::clone(&refs);
+        let local_env = Arc::clone(&env);
+        let local_refs = Arc::clone(&refs);
         // A failure of these actors must not take the node down.
         let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
         let options =
             || SpawnOptions { parent: Some(path.clone()), supervision, ..SpawnOptions::default() };
-        let queue = move || LocalActor::new(Arc::clone(&desk_env), Arc::clone(&desk_refs));
-        system.spawn(local_path(), options(), queue).map_err(StartError::Spawn)?;
-        let address_env = Arc::clone(&env);
-        let address = move || MasterIpActor::new(Arc::clone(&address_env));
-        let place = master_ip_path(env.node);
-        system.spawn(place, options(), address).map_err(StartError::Spawn)?;
+        let make_local = move || LocalActor::new(Arc::clone(&local_env), Arc::clone(&local_refs));
+        system.spawn(local_path(), options(), make_local).map_err(StartError::Spawn)?;
+        let master_ip_env = Arc::clone(&env);
+        let make_master_ip = move || MasterIpActor::new(Arc::clone(&master_ip_env));
+        let ip_path = master_ip_path(env.node);
+        system.spawn(ip_path, options(), make_master_ip).map_err(StartError::Spawn)?;
         crate::metadata::resume(&env).await;
         Ok(Self { system: system.clone(), env, refs })
     }
@@ -165,23 +165,23 @@ impl NodeSide {
         )?;
         if let Some(link) = self.system.link() {
             // A node keeps the same link for as long as it runs, so a second call changes nothing.
-            let _known = self.env.link.set(Arc::downgrade(&link));
+            let _already_set = self.env.link.set(Arc::downgrade(&link));
         }
         Ok(())
     }
 
     /// Accepts bulk streams of one kind. `check` decides whether the peer may open a stream, and
     /// `serve` receives it. Both run on the network thread and must not block.
-    fn accept<Kind: BulkKind, Granted: 'static, Refusal: std::error::Error + 'static>(
+    fn accept<Kind: BulkKind, Granted: 'static, CheckError: std::error::Error + 'static>(
         &self,
-        check: impl Fn(&NodeEnv, &Peer, &Kind::Header) -> Result<Granted, Refusal>
+        check: impl Fn(&NodeEnv, &Peer, &Kind::Header) -> Result<Granted, CheckError>
         + Send
         + Sync
         + 'static,
-        take: impl Fn(&Arc<NodeEnv>, &Peer, Kind::Header, BulkStream) + Send + Sync + 'static,
+        serve: impl Fn(&Arc<NodeEnv>, &Peer, Kind::Header, BulkStream) + Send + Sync + 'static,
     ) -> Result<(), BulkError> {
         let check_env = Arc::downgrade(&self.env);
-        let take_env = Arc::downgrade(&self.env);
+        let serve_env = Arc::downgrade(&self.env);
         self.system.bulk().accept::<Kind>(
             move |peer, header| {
                 let Some(env) = check_env.upgrade() else {
@@ -191,8 +191,8 @@ impl NodeSide {
                 check(&env, peer, header).map(drop).map_err(|error| BulkRefusal::declined(&error))
             },
             move |peer, header, stream| {
-                if let Some(env) = take_env.upgrade() {
-                    take(&env, peer, header, stream);
+                if let Some(env) = serve_env.upgrade() {
+                    serve(&env, peer, header, stream);
                 }
             },
         )
@@ -201,24 +201,24 @@ impl NodeSide {
     /// Accepts the memory and the disks of incoming migrations.
     fn accept_migrations(&self) -> Result<(), BulkError> {
         self.accept::<GuestMemory, _, _>(
-            |env, peer, coming| env.arrivals.check(peer, coming),
-            |env, _, coming, stream| {
+            |env, peer, header| env.arrivals.check(peer, header),
+            |env, _, header, stream| {
                 let Some(tasks) = env.tasks.get() else { return };
                 let env = Arc::clone(env);
-                if let Err(why) = tasks.spawn_with(move |_| receive(env, coming, stream)) {
-                    let instance = coming.instance;
-                    tracing::warn!(%instance, %why, "cannot accept an incoming migration");
+                if let Err(error) = tasks.spawn_with(move |_| receive(env, header, stream)) {
+                    let instance = header.instance;
+                    tracing::warn!(%instance, %error, "cannot accept an incoming migration");
                 }
             },
         )?;
         self.accept::<GuestPages, _, _>(
-            |env, peer, coming| env.arrivals.check(peer, coming),
-            |env, _, coming, stream| receive_pages(env, coming, stream),
+            |env, peer, header| env.arrivals.check(peer, header),
+            |env, _, header, stream| receive_pages(env, header, stream),
         )?;
         self.accept::<GuestDisk, _, _>(
-            |env, peer, coming| env.arrivals.disks(peer, coming),
-            |env, peer, coming, stream| {
-                if let Ok(disks) = env.arrivals.disks(peer, &coming) {
+            |env, peer, header| env.arrivals.disks(peer, header),
+            |env, peer, header, stream| {
+                if let Ok(disks) = env.arrivals.disks(peer, &header) {
                     receive_disk(env, disks.endpoint, stream);
                 }
             },
@@ -254,25 +254,27 @@ impl NodeSide {
             |env, _, image, stream| spawn(env, serve_image(Arc::clone(env), image, stream)),
         )?;
         self.accept::<Wanted, _, _>(
-            |env, _, wanted| env.abroad.check(&wanted.secret),
-            |env, _, wanted, stream| spawn(env, serve_abroad(Arc::clone(env), wanted, stream)),
+            |env, _, request| env.abroad.check(&request.secret),
+            |env, _, request, stream| {
+                spawn(env, serve_cross_cluster(Arc::clone(env), request, stream));
+            },
         )
     }
 
     /// Reports to the current leader immediately, and waits at most `timeout` until a report has
     /// been accepted. Returns whether one has. Until then, lists show this node as unreachable.
-    pub async fn report(&self, patience: Duration) -> bool {
+    pub async fn report(&self, timeout: Duration) -> bool {
         let mut reported = self.env.reported.subscribe();
         let Some(actor) = self.refs.node.get() else { return false };
         // This fails only if the actor is stopping, and then there is nothing to wait for.
-        let asked = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
-        asked && tokio::time::timeout(patience, reported.wait_for(|done| *done)).await.is_ok()
+        let triggered = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
+        triggered && tokio::time::timeout(timeout, reported.wait_for(|done| *done)).await.is_ok()
     }
 
     /// Records the latest revision of the Raft log, so that an older copy of the log is detected.
     pub async fn note_revision(&self, revision: Revision) {
-        let note = move |journal: &Journal| journal.note_revision(revision);
-        if let Err(error) = self.env.journal("record the revision", note).await {
+        let record = move |journal: &Journal| journal.note_revision(revision);
+        if let Err(error) = self.env.journal("record the revision", record).await {
             let fault = error.fault("record the log position");
             tracing::warn!(
                 fault = fault.one_line(),
@@ -334,8 +336,8 @@ impl Blocking for PlatformBlocking {
     ) -> futures_util::future::BoxFuture<'static, Result<(), BlockingLost>> {
         let platform = self.platform.clone();
         Box::pin(async move {
-            let until = platform.clock().now() + BACKEND_WAIT;
-            let done = platform.blocking(BlockingClass::Command, "backend", "node", until, work);
+            let deadline = platform.clock().now() + BACKEND_WAIT;
+            let done = platform.blocking(BlockingClass::Command, "backend", "node", deadline, work);
             done.await.map_err(|error| {
                 tracing::warn!(%error, "blocking work of a backend was lost");
                 BlockingLost

@@ -21,8 +21,8 @@ pub(crate) async fn connect<Kind: BulkKind>(
     let link = link.and_then(Weak::upgrade);
     let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
     // A node that is not a Raft member knows only the master's address.
-    let found = tokio::net::lookup_host(address).await;
-    let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
+    let resolved = tokio::net::lookup_host(address).await;
+    let addrs = resolved.map_err(|error| unreachable(format!("{address}: {error}")))?;
     link.know(node.into(), addrs.collect());
     let header = gantry_wire::encode(header).map_err(|error| unreachable(error.to_string()))?;
     link.open_bulk(node.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await

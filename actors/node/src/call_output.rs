@@ -35,11 +35,11 @@ impl Remarks {
 
     /// Appends a line, and drops the oldest one if there are too many.
     pub(crate) fn say(&self, instance: InstanceUuid, line: &str) {
-        let mut all = self.all();
-        let own = all.entry(instance).or_default();
-        own.lines.push_back(line.chars().take(LINE_CHARS_MAX).collect());
-        if own.lines.len() > LINES_MAX {
-            own.has_gap = own.lines.pop_front().is_some();
+        let mut buffers = self.all();
+        let buffer = buffers.entry(instance).or_default();
+        buffer.lines.push_back(line.chars().take(LINE_CHARS_MAX).collect());
+        if buffer.lines.len() > LINES_MAX {
+            buffer.has_gap = buffer.lines.pop_front().is_some();
         }
     }
 
@@ -82,22 +82,24 @@ mod tests {
     const WEB: InstanceUuid = InstanceUuid(uuid::Uuid::nil());
 
     #[test]
-    fn a_flood_keeps_its_last_lines_and_shows_the_gap() {
-        let remarks = Remarks::default();
-        (0..100).for_each(|number| remarks.say(WEB, &number.to_string()));
-        let (lines, _) = remarks.take(WEB);
+    fn overflow_keeps_the_last_lines_and_marks_the_gap() {
+        let output = Remarks::default();
+        for number in 0..100 {
+            output.say(WEB, &number.to_string());
+        }
+        let (lines, _) = output.take(WEB);
         assert_eq!([&lines[0], &lines[1], &lines[40]], ["(some lines are left out)", "60", "99"]);
-        assert!(remarks.take(WEB).0.is_empty());
+        assert!(output.take(WEB).0.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_hour_of_work_has_few_reports() {
-        let remarks = Remarks::default();
-        let mut reporter = Reporter::new(&remarks, WEB);
+        let output = Remarks::default();
+        let mut reporter = Reporter::new(&output, WEB);
         let mut reported = Vec::new();
         for second in 0..3600 {
             reporter.report(Progress::new(Activity::Download, second, 3600));
-            reported.extend(remarks.take(WEB).1.map(|progress| progress.done));
+            reported.extend(output.take(WEB).1.map(|progress| progress.done));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
         assert!(reported[0] == 5 && (20..30).contains(&reported.len()), "{reported:?}");

@@ -54,8 +54,8 @@ impl DelaySockets {
         socket: &DelaySocket,
         duration: Duration,
     ) -> Result<CallOutcome, Fault> {
-        let begun = Instant::now();
-        let end = begun + duration;
+        let started_at = Instant::now();
+        let end = started_at + duration;
         let taken = self.lock().remove(&socket.path);
         let listener = taken.map_or_else(|| bind(&socket.path), |waiting| Ok(waiting.listener))?;
         let accepted = timeout_at(end, listener.accept()).await;
@@ -74,7 +74,7 @@ impl DelaySockets {
         // Either data or EOF interrupts the delay. A client that crashes causes EOF.
         let interrupted = timeout_at(end, connection.read(&mut [0])).await.is_ok();
         if interrupted {
-            let waited = begun.elapsed().as_secs();
+            let waited = started_at.elapsed().as_secs();
             notes.push(format!("Interrupted, time spent waiting: {waited}"));
         }
         if socket.keep && !interrupted {
@@ -91,11 +91,11 @@ impl DelaySockets {
 
     fn drop_unused(&self) {
         self.lock().retain(|path, waiting| {
-            let used = waiting.since.elapsed() < UNUSED_MAX;
-            if !used {
+            let is_recent = waiting.since.elapsed() < UNUSED_MAX;
+            if !is_recent {
                 unbind(path);
             }
-            used
+            is_recent
         });
     }
 
@@ -107,7 +107,9 @@ impl DelaySockets {
 /// Removes the sockets when the daemon stops.
 impl Drop for DelaySockets {
     fn drop(&mut self) {
-        self.lock().keys().for_each(|path| unbind(path));
+        for path in self.lock().keys() {
+            unbind(path);
+        }
     }
 }
 
@@ -119,16 +121,16 @@ fn bind(path: &str) -> Result<UnixListener, Fault> {
     let attempted = format!("make the socket {path}");
     // A daemon that crashed may have left the socket behind.
     unbind(path);
-    let made = match Path::new(path).parent() {
+    let created = match Path::new(path).parent() {
         Some(directory) => std::fs::DirBuilder::new().mode(DIRECTORY_MODE).create(directory),
         None => Ok(()),
     };
-    made.and_then(|()| UnixListener::bind(path)).map_err(|error| fault(&attempted, &error))
+    created.and_then(|()| UnixListener::bind(path)).map_err(|error| fault(&attempted, &error))
 }
 
 fn unbind(path: &str) {
-    for gone in [std::fs::remove_file(path), remove_parent(path)] {
-        match gone {
+    for removed in [std::fs::remove_file(path), remove_parent(path)] {
+        match removed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path, %error, "could not remove the socket of a delay");
             }
@@ -138,7 +140,10 @@ fn unbind(path: &str) {
 }
 
 fn remove_parent(path: &str) -> io::Result<()> {
-    Path::new(path).parent().map_or(Ok(()), std::fs::remove_dir)
+    match Path::new(path).parent() {
+        Some(directory) => std::fs::remove_dir(directory),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -187,7 +192,7 @@ mod tests {
 
     // covers: C33
     #[tokio::test]
-    async fn who_connects_and_says_nothing_ends_nothing() {
+    async fn a_silent_connection_does_not_end_the_wait() {
         let sockets = DelaySockets::default();
         let path = sockets.open(id()).expect("a socket");
         let connection = UnixStream::connect(&path).expect("connects");
@@ -201,12 +206,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_went_with_the_daemon_is_made_again_at_its_place() {
+    async fn a_socket_lost_with_the_daemon_is_recreated_at_the_same_path() {
         let path = DelaySockets::default().open(id()).expect("a socket");
         assert!(!exists(&path));
         let sockets = DelaySockets::default();
-        let place = at(&path, false);
-        let wait = sockets.wait(&place, LONG);
+        let socket = at(&path, false);
+        let wait = sockets.wait(&socket, LONG);
         let interrupt = async {
             let mut connection = loop {
                 match UnixStream::connect(&path) {
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_asked_for_in_vain_goes() {
+    async fn unused_sockets_are_removed() {
         let sockets = DelaySockets::default();
         let old = sockets.open(id()).expect("a socket");
         tokio::time::pause();

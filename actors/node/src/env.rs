@@ -209,9 +209,9 @@ impl NodeEnv {
         work: impl FnOnce(&std::path::Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, Fault> {
         let path = path.to_owned();
-        let done = self.on_disk(attempted, move || work(&path)).await;
-        let done = done.map_err(|error| pool_fault(&error, attempted))?;
-        done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
+        let result = self.on_disk(attempted, move || work(&path)).await;
+        let result = result.map_err(|error| pool_fault(&error, attempted))?;
+        result.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
     }
 
     /// The kernel's ID of the current boot.
@@ -220,8 +220,8 @@ impl NodeEnv {
         let attempted = "read the id of the boot";
         let measured = self.quick("measure the machine", move || machine.measure()).await;
         let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
-        let failed = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
-        Ok(uuid::Uuid::from_u128(measured.map_err(failed)?.boot_id))
+        let to_fault = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
+        Ok(uuid::Uuid::from_u128(measured.map_err(to_fault)?.boot_id))
     }
 
     /// Looks for the instance's guest under all hypervisors.
@@ -243,12 +243,12 @@ impl NodeEnv {
         &self,
         class: BlockingClass,
         name: &'static str,
-        wait: Duration,
+        timeout: Duration,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        let who = node_path(self.node);
-        let until = self.platform.clock().now() + wait;
-        self.platform.blocking(class, name, who.as_str(), until, work).await
+        let owner = node_path(self.node);
+        let deadline = self.platform.clock().now() + timeout;
+        self.platform.blocking(class, name, owner.as_str(), deadline, work).await
     }
 
     /// Counts a call as running until the guard is dropped.
@@ -270,7 +270,7 @@ impl NodeEnv {
     pub(crate) async fn calls_over(&self) {
         let mut calls = self.calls.subscribe();
         // This fails only if the sender is gone, and `self` owns the sender.
-        let _over = calls.wait_for(|n_calls| *n_calls == 0).await;
+        let _idle = calls.wait_for(|n_calls| *n_calls == 0).await;
     }
 }
 

@@ -23,7 +23,7 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::calls::{disk_room, look_at_repository, mirror_state, storage_units, volumes};
+use crate::calls::{disk_capacity, mirror_state, query_repository, storage_units, volumes};
 use crate::env::{NodeEnv, pool_fault};
 use crate::faults::{cannot_move, disk_fault, guest_fault};
 
@@ -40,19 +40,19 @@ const WAY_BACK: Duration = Duration::from_millis(500);
 pub(crate) async fn gather(
     env: Arc<NodeEnv>,
     queries: Vec<FactQuery>,
-    here: Guests,
+    known_guests: Guests,
     deadline: Instant,
 ) -> Result<Vec<Fact>, Fault> {
-    let began = Instant::now();
-    let time = deadline.saturating_duration_since(began);
-    let until = deadline - WAY_BACK.min(time / 10);
+    let started_at = Instant::now();
+    let time_left = deadline.saturating_duration_since(started_at);
+    let own_deadline = deadline - WAY_BACK.min(time_left / 10);
     let answer = |query: FactQuery| {
         let task = query.task();
-        let answering = answer(Arc::clone(&env), query, Arc::clone(&here));
+        let answering = answer(Arc::clone(&env), query, Arc::clone(&known_guests));
         async move {
-            let answered = tokio::time::timeout_at(until, answering).await;
-            let seconds = began.elapsed().as_secs();
-            if began.elapsed() >= SLOW {
+            let answered = tokio::time::timeout_at(own_deadline, answering).await;
+            let seconds = started_at.elapsed().as_secs();
+            if started_at.elapsed() >= SLOW {
                 tracing::warn!(task, seconds, is_done = answered.is_ok(), "a check was slow");
             }
             answered.map_err(|_| {
@@ -66,9 +66,9 @@ pub(crate) async fn gather(
 
 /// Answers one query. If the answer cannot be determined, it is *no* with a reason, because a
 /// logical unit must not decide on a guess.
-async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
+async fn answer(env: Arc<NodeEnv>, query: FactQuery, known_guests: Guests) -> Fact {
     let answer = match &query {
-        FactQuery::Node => node_info(&env, here, WHOLE_ANSWER).await.map(Fact::Node),
+        FactQuery::Node => node_info(&env, known_guests, WHOLE_ANSWER).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {
             Ok(hypervisor) => hypervisor.query(*instance).await.map(Fact::Guest),
             Err(error) => Err(error),
@@ -78,11 +78,11 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
         FactQuery::Host { name, must_be_free } => Ok(host(name, *must_be_free).await),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
-        FactQuery::CanRun(spec) => can_run(&env, spec, &here).await,
+        FactQuery::CanRun(spec) => can_run(&env, spec, &known_guests).await,
         FactQuery::Mirror(disk) => {
             mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
-        FactQuery::DiskRoom(disk) => disk_room(&env, disk).await,
+        FactQuery::DiskRoom(disk) => disk_capacity(&env, disk).await,
         FactQuery::StorageRoom { template, pool, enough } => {
             storage_room(&env, *template, pool, *enough).await
         }
@@ -96,25 +96,30 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
         FactQuery::OsDefinitions => {
             crate::calls::os_definitions(&env).await.map(Fact::OsDefinitions)
         }
-        FactQuery::Exports => crate::calls::look_at_exports(&env, None).await,
-        FactQuery::Export { path } => crate::calls::look_at_exports(&env, Some(path.clone())).await,
-        FactQuery::Offered { handshake } => Ok(crate::calls::look_abroad(handshake).await),
+        FactQuery::Exports => crate::calls::query_exports(&env, None).await,
+        FactQuery::Export { path } => crate::calls::query_exports(&env, Some(path.clone())).await,
+        FactQuery::Offered { handshake } => {
+            Ok(crate::calls::query_cross_cluster_offer(handshake).await)
+        }
         FactQuery::Catalog { repository, instance } => {
             let instance = instance.clone();
-            let list = move |it: Archive| it.catalog(instance.as_ref()).map(Fact::Catalog);
-            Ok(look_at_repository(&env, repository, list).await)
+            let list =
+                move |archive: Archive| archive.catalog(instance.as_ref()).map(Fact::Catalog);
+            Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Victims { repository, victims } => {
             let victims = victims.clone();
             let keep = repository.keep;
-            let list = move |it: Archive| it.victims(&victims, keep).map(Fact::Backups);
-            Ok(look_at_repository(&env, repository, list).await)
+            let list = move |archive: Archive| archive.victims(&victims, keep).map(Fact::Backups);
+            Ok(query_repository(&env, repository, list).await)
         }
         FactQuery::Backup { repository, instance, id } => {
             let instance = instance.clone();
             let id = *id;
-            let find = move |it: Archive| Ok(Fact::Export(Some(Box::new(it.find(&instance, id)?))));
-            Ok(look_at_repository(&env, repository, find).await)
+            let find = move |archive: Archive| {
+                Ok(Fact::Export(Some(Box::new(archive.find(&instance, id)?))))
+            };
+            Ok(query_repository(&env, repository, find).await)
         }
         FactQuery::Remarks { instance } => {
             let (lines, progress) = env.remarks.take(*instance);
@@ -148,10 +153,12 @@ const PROBE_TIME: Duration = Duration::from_secs(2);
 
 async fn host(name: &str, must_be_free: bool) -> Fact {
     let found = tokio::net::lookup_host((name, PROBED_PORT)).await;
-    let Some(address) = found.ok().and_then(|all| all.min_by_key(|it| it.is_ipv6())) else {
+    let Some(address) =
+        found.ok().and_then(|addresses| addresses.min_by_key(|address| address.is_ipv6()))
+    else {
         return no(format!("the name {name} does not resolve"));
     };
-    let answers = || async {
+    let responds = || async {
         match tokio::time::timeout(PROBE_TIME, tokio::net::TcpStream::connect(address)).await {
             Ok(Ok(_)) => true,
             // A refused connection proves that a host has this address.
@@ -159,7 +166,7 @@ async fn host(name: &str, must_be_free: bool) -> Fact {
             Err(_) => false,
         }
     };
-    if must_be_free && answers().await {
+    if must_be_free && responds().await {
         return no(format!("IP {} of instance {name} already in use", address.ip()));
     }
     Fact::Host(address.ip())
@@ -169,37 +176,37 @@ async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     let kind = spec.hvparams.kind();
     let attempted = "check whether the guest can migrate";
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
-    let Some(moves) = hypervisor.capabilities().live_migration else {
+    let Some(migration) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(kind, attempted));
     };
-    let found = moves.movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
+    let found = migration.movable(spec).await.map_err(|error| guest_fault(&error, attempted))?;
     Ok(Fact::Movable(found.map(Box::new)))
 }
 
 /// Lists all guests. Fails if any guest is unreadable, because it may be the one that matters.
 async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
-    let mut all = Vec::new();
+    let mut reports = Vec::new();
     for hypervisor in env.hypervisors.iter() {
         let listing = hypervisor.list().await;
         let listing = listing.map_err(|error| guest_fault(&error, "list the guests"))?;
         if let Some((instance, error)) = listing.unreadable.first_key_value() {
             return Err(guest_fault(error, &format!("query the state of guest {instance}")));
         }
-        all.extend(listing.guests);
+        reports.extend(listing.guests);
     }
-    Ok(Fact::Guests(all))
+    Ok(Fact::Guests(reports))
 }
 
 async fn can_run(
     env: &NodeEnv,
     spec: &GuestSpec,
-    here: &[Arc<GuestReport>],
+    known_guests: &[Arc<GuestReport>],
 ) -> Result<Fact, Fault> {
-    let is_namesake = |guest: &GuestReport| {
+    let has_same_name = |guest: &GuestReport| {
         guest.name == spec.name && guest.instance != spec.instance && !guest.state.is_over()
     };
     // The list may be slightly stale, and contain the guest of an instance that was just removed.
-    for guest in here.iter().filter(|guest| is_namesake(guest)) {
+    for guest in known_guests.iter().filter(|guest| has_same_name(guest)) {
         let Ok(hypervisor) = env.hypervisors.get(guest.hypervisor) else { continue };
         if hypervisor.query(guest.instance).await.is_ok_and(|found| found.is_some()) {
             return Ok(no(format!(
@@ -211,17 +218,17 @@ async fn can_run(
     }
     let kind = spec.hvparams.kind();
     let attempted = format!("check whether instance {} can run here", spec.name);
-    let refused = |error| guest_fault(&error, &attempted);
-    let hypervisor = env.hypervisors.get(kind).map_err(refused)?;
+    let to_fault = |error| guest_fault(&error, &attempted);
+    let hypervisor = env.hypervisors.get(kind).map_err(to_fault)?;
     let facts = hypervisor.node_facts().await;
     if !facts.usable {
         return Ok(no(format!("hypervisor {kind} is not usable: {}", facts.version)));
     }
     for disk in &spec.disks {
         let attempted = format!("look for disk {} of instance {}", disk.index, spec.name);
-        let refused = |error| disk_fault(&error, &attempted);
-        let storage = env.storage.get(disk.template()).map_err(refused)?;
-        match storage.find(disk).await.map_err(refused)? {
+        let to_fault = |error| disk_fault(&error, &attempted);
+        let storage = env.storage.get(disk.template()).map_err(to_fault)?;
+        match storage.find(disk).await.map_err(to_fault)? {
             None => return Ok(no(missing(disk))),
             // A larger disk is fine, because the storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
@@ -235,7 +242,7 @@ async fn can_run(
             Some(_) => {}
         }
     }
-    let mut warnings = hypervisor.validate(spec).await.map_err(refused)?;
+    let mut warnings = hypervisor.validate(spec).await.map_err(to_fault)?;
     for note in facts.notes {
         if !warnings.contains(&note) {
             warnings.push(note);
@@ -253,14 +260,14 @@ fn missing(disk: &Volume) -> String {
 }
 
 async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
-    let place = PathBuf::from(path);
+    let image_path = PathBuf::from(path);
     let images = env.content.images().clone();
-    let look = move || match ImageFile::open(&place, &images) {
+    let inspect = move || match ImageFile::open(&image_path, &images) {
         Ok(image) => Fact::Image { size: image.disk_size() },
         Err(error) => no(ErrorChain(&error).to_string()),
     };
     let attempted = format!("inspect image {path}");
-    env.quick("inspect an image", look).await.map_err(|error| pool_fault(&error, &attempted))
+    env.quick("inspect an image", inspect).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// Returns the free space of a storage pool.
@@ -271,21 +278,23 @@ async fn storage_room(
     enough: Option<MiB>,
 ) -> Result<Fact, Fault> {
     let attempted = format!("check the free space in {pool}");
-    let refused = |error| disk_fault(&error, &attempted);
-    let storage = env.storage.get(template).map_err(refused)?;
+    let to_fault = |error| disk_fault(&error, &attempted);
+    let storage = env.storage.get(template).map_err(to_fault)?;
     // LVM scans all devices for each measurement.
     if let Some(enough) = enough.filter(|_| template == DiskTemplate::Plain) {
-        let mut known = storage.pools().await.map_err(refused)?.into_iter();
-        if let Some((_, room)) = known.find(|(name, room)| name == pool && room.free >= enough) {
-            return Ok(Fact::StorageRoom { free: room.free });
+        let mut known = storage.pools().await.map_err(to_fault)?.into_iter();
+        if let Some((_, capacity)) =
+            known.find(|(name, capacity)| name == pool && capacity.free >= enough)
+        {
+            return Ok(Fact::StorageRoom { free: capacity.free });
         }
     }
-    Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(refused)?.free })
+    Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(to_fault)?.free })
 }
 
 /// Measures all pools. A pool that cannot be measured is left out, to keep the rest of the report.
 async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
-    let mut all = Vec::new();
+    let mut reports = Vec::new();
     for storage in env.storage.iter() {
         let template = storage.template();
         match storage.pools().await {
@@ -297,7 +306,7 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
                     free,
                     spindles,
                 };
-                all.extend(found.into_iter().map(report));
+                reports.extend(found.into_iter().map(report));
             }
             Err(error) => {
                 let error = ErrorChain(&error);
@@ -305,19 +314,19 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
             }
         }
     }
-    all
+    reports
 }
 
 /// Returns the unhealthy disks of all storage backends.
 async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
-    let mut all = BTreeMap::new();
+    let mut by_disk = BTreeMap::new();
     for storage in env.storage.iter() {
         match storage.troubles().await {
             Ok(found) => {
                 for (disk, trouble) in found {
                     // LVM and DRBD both report on a replica.
-                    if all.get(&disk) != Some(&DiskTrouble::Failed) {
-                        all.insert(disk, trouble);
+                    if by_disk.get(&disk) != Some(&DiskTrouble::Failed) {
+                        by_disk.insert(disk, trouble);
                     }
                 }
             }
@@ -328,7 +337,7 @@ async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
             }
         }
     }
-    all
+    by_disk
 }
 
 /// How long a hypervisor may take to report its version while the node starts. It has to run a
@@ -344,7 +353,7 @@ pub(crate) const WHOLE_ANSWER: Duration = Duration::from_secs(60);
 pub(crate) async fn node_info(
     env: &NodeEnv,
     guests: Guests,
-    patience: Duration,
+    version_timeout: Duration,
 ) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
     let machine = Arc::clone(&env.machine);
@@ -358,9 +367,9 @@ pub(crate) async fn node_info(
         let memory = |guest: &GuestReport| {
             occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::whole(bytes)))
         };
-        machine
-            .measure()
-            .map(|it| (it, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>()))
+        machine.measure().map(|measurement| {
+            (measurement, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>())
+        })
     };
     let measured = env.quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
@@ -368,15 +377,20 @@ pub(crate) async fn node_info(
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
     let mut hypervisors = Vec::new();
     for hypervisor in env.hypervisors.iter() {
-        match tokio::time::timeout(patience, hypervisor.version()).await {
+        match tokio::time::timeout(version_timeout, hypervisor.version()).await {
             Ok(version) => hypervisors.push((hypervisor.kind(), version)),
             Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still being probed"),
         }
     }
-    let moves = env.hypervisors.iter().filter(|one| one.capabilities().live_migration.is_some());
+    let migratable = env
+        .hypervisors
+        .iter()
+        .filter(|hypervisor| hypervisor.capabilities().live_migration.is_some());
     let kernel = KernelView { machine, guests };
     let resources = match env.hypervisors.first() {
-        Some(first) => first.resources(&kernel).await.map_err(|it| guest_fault(&it, attempted))?,
+        Some(first) => {
+            first.resources(&kernel).await.map_err(|error| guest_fault(&error, attempted))?
+        }
         None => kernel.resources(),
     };
     Ok(NodeInfo {
@@ -393,6 +407,6 @@ pub(crate) async fn node_info(
         cpu_sockets: resources.cpu_sockets,
         numa_nodes: resources.numa_nodes,
         hypervisors,
-        live_migration: moves.map(|hypervisor| hypervisor.kind()).collect(),
+        live_migration: migratable.map(|hypervisor| hypervisor.kind()).collect(),
     })
 }

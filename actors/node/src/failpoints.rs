@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_point_of_every_call_can_be_typed() {
+    fn every_point_of_every_call_parses() {
         for call in NodeCall::ALL {
             for at in CrashAt::ALL {
                 let text = format!("{call}:{}", at.as_str());
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_what_is_accepted() {
+    fn an_invalid_spec_is_rejected_with_the_valid_points() {
         for text in ["", "instance.start", "instance.start:later", "x.y:after-effect"] {
             let error = text.parse::<CrashSpec>().expect_err("refused");
             assert!(error.to_string().contains("after-effect"), "{error}");

@@ -25,14 +25,14 @@ pub trait MasterAddress: Send + Sync + 'static {
     fn take<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
     /// Extends the address to `lifetime` from now. `announce` announces it to the neighbors again.
     fn keep<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
         announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>>;
 
@@ -66,14 +66,14 @@ impl MachineAddress {
     async fn put_up(
         &self,
         address: &MasterIp,
-        term: Duration,
+        lifetime: Duration,
         announce: bool,
     ) -> Result<(), Fault> {
-        let moving = moving(address);
-        let put = moving.hold(self.runner.as_ref(), term).await;
-        let interface =
-            put.map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
-        if announce && let Err(error) = moving.announce(&interface) {
+        let floating_ip = moving(address);
+        let added = floating_ip.hold(self.runner.as_ref(), lifetime).await;
+        let interface = added
+            .map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
+        if announce && let Err(error) = floating_ip.announce(&interface) {
             // New lookups find the address; other hosts do once their neighbor entries expire.
             tracing::warn!(%error, interface, ip = %address.ip, "could not announce the master IP");
         }
@@ -84,9 +84,9 @@ impl MachineAddress {
     async fn run_script(&self, action: &str, address: &MasterIp) -> Result<(), Fault> {
         let attempted = || format!("{action} the master IP {} with your script", address.ip);
         let Some(script) = self.scripts.iter().find(|path| may_execute(path)) else {
-            let places: Vec<String> =
+            let paths: Vec<String> =
                 self.scripts.iter().map(|path| path.display().to_string()).collect();
-            let text = format!("no script to execute at {}", places.join(" or "));
+            let text = format!("no script to execute at {}", paths.join(" or "));
             return Err(Fault::new(FaultCode::EnvironmentError, text).within(attempted()));
         };
         let interface = moving(address).interface(self.runner.as_ref()).await;
@@ -98,8 +98,8 @@ impl MachineAddress {
             .env("MASTER_NETMASK", address.netmask.to_string())
             .env("CLUSTER_IP_VERSION", address.ip_version().to_string())
             .timeout(SCRIPT_TIME_MAX);
-        let ran = self.runner.run(command).await;
-        ran.map(drop).map_err(|error| failed(attempted(), &error))
+        let result = self.runner.run(command).await;
+        result.map(drop).map_err(|error| failed(attempted(), &error))
     }
 }
 
@@ -107,26 +107,26 @@ impl MasterAddress for MachineAddress {
     fn take<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>> {
         if address.use_external_script {
             self.run_script("start", address).boxed()
         } else {
-            self.put_up(address, term, true).boxed()
+            self.put_up(address, lifetime, true).boxed()
         }
     }
 
     fn keep<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
         announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>> {
         if address.use_external_script {
             // The script's interface has no action for renewal.
             std::future::ready(Ok(())).boxed()
         } else {
-            self.put_up(address, term, announce).boxed()
+            self.put_up(address, lifetime, announce).boxed()
         }
     }
 
@@ -162,13 +162,13 @@ mod tests {
 
     // covers: C265 C6
     #[tokio::test]
-    async fn a_script_of_the_operator_is_told_what_ganetis_is_told() {
+    async fn the_operators_script_gets_the_same_arguments_as_in_ganeti() {
         let dir = tempfile::tempdir().expect("a directory");
         let script = dir.path().join("master-ip-setup");
-        let said = dir.path().join("said");
+        let log = dir.path().join("said");
         let names = "MASTER_NETDEV MASTER_IP MASTER_NETMASK CLUSTER_IP_VERSION";
         let words: Vec<String> = names.split(' ').map(|name| format!("${name}")).collect();
-        let text = format!("#!/bin/sh\necho $1 {} >> {}\n", words.join(" "), said.display());
+        let text = format!("#!/bin/sh\necho $1 {} >> {}\n", words.join(" "), log.display());
         std::fs::write(&script, text).expect("written");
         let mode = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(&script, mode).expect("executable");
@@ -177,13 +177,13 @@ mod tests {
         machine.take(&address(), TERM).await.expect("started");
         machine.keep(&address(), TERM, true).await.expect("nothing to do");
         machine.release(&address()).await.expect("stopped");
-        let said = std::fs::read_to_string(said).expect("it has run");
-        assert_eq!(said, "start eth7 192.0.2.9 24 4\nstop eth7 192.0.2.9 24 4\n");
+        let log = std::fs::read_to_string(log).expect("it has run");
+        assert_eq!(log, "start eth7 192.0.2.9 24 4\nstop eth7 192.0.2.9 24 4\n");
     }
 
     // covers: V35
     #[tokio::test]
-    async fn a_script_that_is_missing_is_named_with_its_places() {
+    async fn a_missing_script_is_reported_with_the_searched_paths() {
         let scripts = vec!["/nowhere/a".into(), "/nowhere/b".into()];
         let machine = MachineAddress { scripts, ..MachineAddress::default() };
         let fault = machine.take(&address(), TERM).await.expect_err("no script");

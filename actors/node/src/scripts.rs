@@ -95,12 +95,12 @@ impl ScriptDirectories {
     #[must_use]
     pub fn of(state_dir: &Path) -> Self {
         if state_dir != Path::new(DEFAULT_STATE_DIR) {
-            let own = |directory| vec![state_dir.join(directory)];
+            let in_state_dir = |directory| vec![state_dir.join(directory)];
             return Self {
-                places: own(OWN_DIRECTORY),
-                allocators: own(OWN_ALLOCATORS),
-                restricted: own(OWN_RESTRICTED),
-                systems: own(OWN_SYSTEMS),
+                places: in_state_dir(OWN_DIRECTORY),
+                allocators: in_state_dir(OWN_ALLOCATORS),
+                restricted: in_state_dir(OWN_RESTRICTED),
+                systems: in_state_dir(OWN_SYSTEMS),
             };
         }
         Self {
@@ -115,30 +115,32 @@ impl ScriptDirectories {
 impl Scripts for ScriptDirectories {
     /// Sorted by name, and scripts with the same name by search path.
     fn find(&self, directory: &str) -> Vec<Script> {
-        let found = self.places.iter().flat_map(|place| scripts_in(&place.join(directory)));
+        let found = self.places.iter().flat_map(|dir| scripts_in(&dir.join(directory)));
         let mut found: Vec<Script> = found.collect();
         found.sort_by(|a, b| a.name.cmp(&b.name));
         found
     }
 
     fn allocator(&self, name: &str) -> Option<PathBuf> {
-        let mut places = self.allocators.iter().map(|place| place.join(name));
-        places.find(|path| is_program_name(name) && may_execute(path))
+        let mut candidates = self.allocators.iter().map(|dir| dir.join(name));
+        candidates.find(|path| is_program_name(name) && may_execute(path))
     }
 
     fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
-        let mut places = self.restricted.iter();
-        let Some(dir) = places.find(|dir| is_program_name(name) && may_execute(&dir.join(name)))
+        let mut candidates = self.restricted.iter();
+        let Some(dir) =
+            candidates.find(|dir| is_program_name(name) && may_execute(&dir.join(name)))
         else {
             let directory = self.restricted.first().cloned().unwrap_or_default();
             return Err(RestrictedCommandError::NoExecutable { name: name.to_owned(), directory });
         };
-        let is_safe = |about: std::fs::Metadata| {
-            [0, gantry_host::accounts::own_uid()].contains(&about.uid()) && about.mode() & 0o22 == 0
+        let is_safe = |metadata: std::fs::Metadata| {
+            [0, gantry_host::accounts::own_uid()].contains(&metadata.uid())
+                && metadata.mode() & 0o22 == 0
         };
         let path = dir.join(name);
-        let unsafe_one = [dir, &path].into_iter().find(|it| !it.metadata().is_ok_and(is_safe));
-        match unsafe_one.cloned() {
+        let unprotected = [dir, &path].into_iter().find(|path| !path.metadata().is_ok_and(is_safe));
+        match unprotected.cloned() {
             None => Ok(path),
             Some(path) => Err(RestrictedCommandError::WritableByOthers { path }),
         }
@@ -170,9 +172,9 @@ const FAKE_TIME: Duration = Duration::from_millis(10);
 
 impl FakeScripts {
     /// Adds a script. If `failure` is set, the script fails with that output.
-    pub fn put(&self, directory: &str, name: &str, fails: Option<&str>) {
-        let place = (directory.to_owned(), name.to_owned());
-        self.record().scripts.insert(place, fails.map(str::to_owned));
+    pub fn put(&self, directory: &str, name: &str, failure: Option<&str>) {
+        let key = (directory.to_owned(), name.to_owned());
+        self.record().scripts.insert(key, failure.map(str::to_owned));
     }
 
     /// The commands that were run, in order.
@@ -189,12 +191,12 @@ impl FakeScripts {
 impl Scripts for FakeScripts {
     fn find(&self, directory: &str) -> Vec<Script> {
         let record = self.record();
-        let there = record.scripts.keys().filter(|(place, _)| place == directory);
-        let script = |(place, name): &(String, String)| Script {
+        let matching = record.scripts.keys().filter(|(dir, _)| dir == directory);
+        let script = |(dir, name): &(String, String)| Script {
             name: name.clone(),
-            path: Path::new("/fake").join(place).join(name),
+            path: Path::new("/fake").join(dir).join(name),
         };
-        there.map(script).collect()
+        matching.map(script).collect()
     }
 
     fn allocator(&self, name: &str) -> Option<PathBuf> {
@@ -203,18 +205,19 @@ impl Scripts for FakeScripts {
     }
 
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
-        let of = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
-        let directory = of(script.program().parent().and_then(Path::file_name));
-        let place = (directory, of(script.program().file_name()));
+        let to_string =
+            |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
+        let directory = to_string(script.program().parent().and_then(Path::file_name));
+        let key = (directory, to_string(script.program().file_name()));
         let command_line = script.line();
-        let fails = {
+        let failure = {
             let mut record = self.record();
             record.runs.push(script);
-            record.scripts.get(&place).cloned().flatten()
+            record.scripts.get(&key).cloned().flatten()
         };
         Box::pin(async move {
             tokio::time::sleep(FAKE_TIME).await;
-            let Some(stdout_tail) = fails else { return Ok(Output::default()) };
+            let Some(stdout_tail) = failure else { return Ok(Output::default()) };
             let status = ExitStatus::Code(1);
             let stderr_tail = String::new();
             Err(CommandError::Failed { command_line, status, stdout_tail, stderr_tail })
@@ -251,7 +254,7 @@ mod tests {
     use super::*;
 
     fn put(path: &Path, mode: u32) {
-        std::fs::create_dir_all(path.parent().expect("below one")).expect("made");
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("created");
         std::fs::write(path, "#!/bin/sh\n").expect("written");
         std::fs::set_permissions(path, Permissions::from_mode(mode)).expect("set");
     }
@@ -262,7 +265,7 @@ mod tests {
 
     // covers: X95
     #[test]
-    fn what_can_be_run_is_found_in_the_order_of_names() {
+    fn executable_scripts_are_found_in_name_order() {
         let dir = tempfile::tempdir().expect("a directory");
         let places = [dir.path().join("a"), dir.path().join("b")];
         let scripts =
@@ -280,14 +283,14 @@ mod tests {
 
     // covers: S37
     #[test]
-    fn an_allocator_is_the_first_of_its_name_and_only_in_its_directories() {
+    fn the_first_executable_allocator_in_the_search_path_is_found() {
         let dir = tempfile::tempdir().expect("a directory");
         let allocators = vec![dir.path().join("a"), dir.path().join("b")];
         let scripts = ScriptDirectories { allocators, ..ScriptDirectories::of(dir.path()) };
         put(&dir.path().join("elsewhere"), 0o755);
         put(&dir.path().join("a/ours"), 0o644);
-        for there in ["a/both", "b/both", "b/ours"] {
-            put(&dir.path().join(there), 0o755);
+        for path in ["a/both", "b/both", "b/ours"] {
+            put(&dir.path().join(path), 0o755);
         }
         assert_eq!(scripts.allocator("both"), Some(dir.path().join("a/both")));
         assert_eq!(scripts.allocator("ours"), Some(dir.path().join("b/ours")), "it can be run");
@@ -301,13 +304,15 @@ mod tests {
     fn a_restricted_command_is_in_its_directory_and_only_its_owner_can_change_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let scripts = ScriptDirectories::of(dir.path());
-        let own = dir.path().join(OWN_RESTRICTED);
+        let commands_dir = dir.path().join(OWN_RESTRICTED);
         for (name, mode) in [("good", 0o755), ("open", 0o775), ("../outside", 0o755)] {
-            put(&own.join(name), mode);
+            put(&commands_dir.join(name), mode);
         }
-        let set = |mode| std::fs::set_permissions(&own, Permissions::from_mode(mode)).expect("set");
+        let set = |mode| {
+            std::fs::set_permissions(&commands_dir, Permissions::from_mode(mode)).expect("set")
+        };
         set(0o755);
-        assert_eq!(scripts.restricted("good"), Ok(own.join("good")));
+        assert_eq!(scripts.restricted("good"), Ok(commands_dir.join("good")));
         for name in ["open", "../outside", "missing"] {
             scripts.restricted(name).expect_err(name);
         }
@@ -316,12 +321,12 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_does_not_run_what_is_installed_for_the_machines_own_node() {
-        let own = ScriptDirectories::of(Path::new("/var/lib/gantry/"));
-        assert_eq!(own.places, HOOKS_SEARCH_PATH.map(PathBuf::from));
-        assert_eq!(own.allocators, IALLOCATOR_SEARCH_PATH.map(PathBuf::from));
-        let trial = ScriptDirectories::of(Path::new("/tmp/trial/node2"));
-        assert_eq!(trial.places, [PathBuf::from("/tmp/trial/node2/hooks")]);
-        assert_eq!(trial.allocators, [PathBuf::from("/tmp/trial/node2/iallocators")]);
+    fn a_daemon_with_another_state_directory_ignores_the_system_scripts() {
+        let system = ScriptDirectories::of(Path::new("/var/lib/gantry/"));
+        assert_eq!(system.places, HOOKS_SEARCH_PATH.map(PathBuf::from));
+        assert_eq!(system.allocators, IALLOCATOR_SEARCH_PATH.map(PathBuf::from));
+        let demo = ScriptDirectories::of(Path::new("/tmp/trial/node2"));
+        assert_eq!(demo.places, [PathBuf::from("/tmp/trial/node2/hooks")]);
+        assert_eq!(demo.allocators, [PathBuf::from("/tmp/trial/node2/iallocators")]);
     }
 }

@@ -25,17 +25,17 @@ pub(crate) fn shell(env: &NodeEnv) -> Command {
 }
 
 /// Runs a program and keeps its output, whatever its exit status.
-pub(crate) async fn run(env: &NodeEnv, words: &[&str], timeout: Duration) -> Result<Ran, Fault> {
-    let command = shell(env).args(["-c", WRAPPER, "sh"]).args(words).timeout(timeout);
-    let failed = |text: String| Fault::new(FaultCode::EnvironmentError, text);
+pub(crate) async fn run(env: &NodeEnv, args: &[&str], timeout: Duration) -> Result<Ran, Fault> {
+    let command = shell(env).args(["-c", WRAPPER, "sh"]).args(args).timeout(timeout);
+    let to_fault = |text: String| Fault::new(FaultCode::EnvironmentError, text);
     let output = env.programs.run(command).await.map_err(|error| match error {
         CommandError::TimedOut { stdout_tail, .. } => {
             let seconds = timeout.as_secs();
-            failed(format!("the command was killed after {seconds} s; it said: {stdout_tail:?}"))
+            to_fault(format!("the command was killed after {seconds} s; it said: {stdout_tail:?}"))
         }
         error => Fault::from_error(FaultCode::EnvironmentError, "run the command", &error),
     })?;
-    ran(&output.text()).ok_or_else(|| failed("the exit status of the command is unknown".into()))
+    ran(&output.text()).ok_or_else(|| to_fault("the exit status of the command is unknown".into()))
 }
 
 fn ran(text: &str) -> Option<Ran> {

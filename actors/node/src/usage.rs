@@ -30,14 +30,15 @@ struct Series {
 }
 
 /// The averages between two measurements; `None` after a restart, or if the clock was set back.
-fn between(
-    (then, old): (Timestamp, Counters),
-    (at, new): (Timestamp, Counters),
-) -> Option<UsagePoint> {
+fn between(start: (Timestamp, Counters), end: (Timestamp, Counters)) -> Option<UsagePoint> {
+    let (then, old) = start;
+    let (at, new) = end;
     let micros = at.0.checked_sub(then.0).filter(|micros| *micros > 0)? as f64;
     // A counter also decreases when a device is removed.
     let rates = |old: [u64; 2], new: [u64; 2]| {
-        [0, 1].map(|it| (new[it].saturating_sub(old[it]) as f64 * 1e6 / micros) as f32)
+        [0, 1].map(|direction| {
+            (new[direction].saturating_sub(old[direction]) as f64 * 1e6 / micros) as f32
+        })
     };
     Some(UsagePoint {
         at,
@@ -60,8 +61,8 @@ impl Series {
             self.coarse = now;
         }
         self.last = now;
-        for (points, age) in [(&mut self.hour, HOUR_US), (&mut self.day, DAY_US)] {
-            points.retain(|point| at.0.checked_sub(point.at.0).is_some_and(|it| it < age));
+        for (points, age_max) in [(&mut self.hour, HOUR_US), (&mut self.day, DAY_US)] {
+            points.retain(|point| at.0.checked_sub(point.at.0).is_some_and(|age| age < age_max));
         }
     }
 
@@ -75,10 +76,10 @@ impl Series {
     }
 
     fn points(&self, period: Period) -> Vec<UsagePoint> {
-        let begun = self.coarse.zip(self.last).and_then(|(begin, end)| between(begin, end));
+        let partial = self.coarse.zip(self.last).and_then(|(begin, end)| between(begin, end));
         match period {
             Period::Hour => self.hour.iter().copied().collect(),
-            Period::Day => self.day.iter().copied().chain(begun).collect(),
+            Period::Day => self.day.iter().copied().chain(partial).collect(),
         }
     }
 }
@@ -112,16 +113,17 @@ impl UsageBook {
 
     pub(crate) fn latest(&self) -> NodeUsage {
         let guests = self.guests.iter();
-        let guests = guests.filter_map(|(id, (name, it))| Some((*id, name.clone(), it.usage()?)));
+        let guests =
+            guests.filter_map(|(id, (name, series))| Some((*id, name.clone(), series.usage()?)));
         NodeUsage { machine: self.machine.usage(), guests: guests.collect() }
     }
 
-    pub(crate) fn history(&self, asked: &QueryUsageHistory) -> Vec<UsagePoint> {
-        let series = match asked.instance {
+    pub(crate) fn history(&self, query: &QueryUsageHistory) -> Vec<UsagePoint> {
+        let series = match query.instance {
             None => Some(&self.machine),
             Some(instance) => self.guests.get(&instance).map(|(_, series)| series),
         };
-        series.map(|series| series.points(asked.period)).unwrap_or_default()
+        series.map(|series| series.points(query.period)).unwrap_or_default()
     }
 }
 
@@ -132,43 +134,45 @@ mod tests {
     const WEB1: InstanceUuid = InstanceUuid(uuid::Uuid::from_u128(1));
 
     /// Measures a guest that has kept one CPU busy for `age_s` seconds.
-    fn measure(book: &mut UsageBook, now_s: u64, age_s: Option<u64>) {
+    fn measure(recorder: &mut UsageBook, now_s: u64, age_s: Option<u64>) {
         let counters = |age_s| Counters { cpu_us: age_s * SECOND_US, ..Counters::default() };
         let guest = age_s.map(|age_s| (WEB1, ("web1".parse().expect("valid"), counters(age_s))));
-        book.add(Timestamp(now_s * SECOND_US), None, guest.into_iter().collect());
+        recorder.add(Timestamp(now_s * SECOND_US), None, guest.into_iter().collect());
     }
 
-    fn cpus(book: &UsageBook, period: Period) -> Vec<f32> {
-        let points = book.history(&QueryUsageHistory { instance: Some(WEB1), period });
+    fn cpus(recorder: &UsageBook, period: Period) -> Vec<f32> {
+        let points = recorder.history(&QueryUsageHistory { instance: Some(WEB1), period });
         points.iter().map(|point| point.cpus).collect()
     }
 
     #[test]
     fn two_days_of_measurements_leave_one_hour_and_one_day() {
-        let mut book = UsageBook::default();
-        (0..=2 * 86_400).step_by(30).for_each(|now| measure(&mut book, now, Some(now)));
-        assert_eq!(cpus(&book, Period::Hour), [1.0; 120]);
-        assert_eq!(cpus(&book, Period::Day), [1.0; 144]);
+        let mut recorder = UsageBook::default();
+        for now in (0..=2 * 86_400).step_by(30) {
+            measure(&mut recorder, now, Some(now));
+        }
+        assert_eq!(cpus(&recorder, Period::Hour), [1.0; 120]);
+        assert_eq!(cpus(&recorder, Period::Day), [1.0; 144]);
     }
 
     #[test]
     fn a_restart_is_a_gap_and_not_a_spike() {
-        let mut book = UsageBook::default();
+        let mut recorder = UsageBook::default();
         for (now, age) in [(0, 500), (30, 530), (60, 10), (90, 40)] {
-            measure(&mut book, now, Some(age));
+            measure(&mut recorder, now, Some(age));
         }
-        assert_eq!(cpus(&book, Period::Hour), [1.0; 2]);
-        assert_eq!(cpus(&book, Period::Day), [1.0; 2]);
+        assert_eq!(cpus(&recorder, Period::Hour), [1.0; 2]);
+        assert_eq!(cpus(&recorder, Period::Day), [1.0; 2]);
     }
 
     #[test]
     fn a_guest_that_has_left_is_remembered_for_a_day() {
-        let mut book = UsageBook::default();
+        let mut recorder = UsageBook::default();
         for (now, age) in [(0, Some(0)), (30, Some(30)), (60, None)] {
-            measure(&mut book, now, age);
+            measure(&mut recorder, now, age);
         }
-        assert_eq!((book.latest().guests.len(), cpus(&book, Period::Day).len()), (0, 1));
-        measure(&mut book, 90_000, None);
-        assert!(book.guests.is_empty());
+        assert_eq!((recorder.latest().guests.len(), cpus(&recorder, Period::Day).len()), (0, 1));
+        measure(&mut recorder, 90_000, None);
+        assert!(recorder.guests.is_empty());
     }
 }

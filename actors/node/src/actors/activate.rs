@@ -80,7 +80,7 @@ fn options(env: &NodeEnv) -> SpawnOptions {
 /// Otherwise even a peer that may not send these actors anything could spawn any number of them.
 fn target_of(path: &ActorPath) -> Option<CallTarget> {
     let segments: Vec<_> = path.segments().collect();
-    let (target, own_path) = match segments[..] {
+    let (target, canonical) = match segments[..] {
         [INSTANCE_KIND, instance] => {
             let instance = instance.parse().ok()?;
             (CallTarget::Instance(instance), instance_path(instance))
@@ -92,7 +92,7 @@ fn target_of(path: &ActorPath) -> Option<CallTarget> {
         }
         _ => return None,
     };
-    (own_path == *path).then_some(target)
+    (canonical == *path).then_some(target)
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_say_what_they_are_for() {
+    fn canonical_paths_resolve_to_their_target() {
         let instance = InstanceUuid(uuid::Uuid::from_u128(7));
         let node = gantry_model::ids::NodeUuid(uuid::Uuid::from_u128(1));
         for target in [CallTarget::Instance(instance), CallTarget::Disk(instance, 3)] {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_nobodys() {
+    fn other_paths_have_no_target() {
         let uuid = uuid::Uuid::from_u128(7);
         for path in [
             "/instance".to_owned(),

@@ -92,27 +92,27 @@ impl InstanceActor {
     /// level-triggered: call it whenever something may have changed.
     pub(crate) fn look(&mut self, ctx: &mut Context<Self>) {
         self.looks += 1;
-        let number = self.looks;
+        let poll_number = self.looks;
         let env = Arc::clone(&self.env);
         let instance = self.instance;
-        let look = async move {
-            let look = tokio::time::timeout(LOOK_TIMEOUT, env.find_guest(instance));
-            look.await.unwrap_or_else(|_| {
+        let query = async move {
+            let query = tokio::time::timeout(LOOK_TIMEOUT, env.find_guest(instance));
+            query.await.unwrap_or_else(|_| {
                 let text = format!("no answer within {LOOK_TIMEOUT:?}");
                 Err(Fault::new(FaultCode::DeadlineExceeded, text))
             })
         };
-        ctx.spawn_then(look, move |actor, found, ctx| {
-            if actor.looks != number {
+        ctx.spawn_then(query, move |actor, guest, ctx| {
+            if actor.looks != poll_number {
                 return;
             }
-            match found {
-                Ok(found) => actor.follow(found.as_ref(), ctx),
+            match guest {
+                Ok(guest) => actor.follow(guest.as_ref(), ctx),
                 Err(fault) => {
-                    let why = fault.one_line();
+                    let reason = fault.one_line();
                     tracing::warn!(
                         instance = %actor.instance,
-                        why,
+                        reason,
                         "could not query the state of a guest"
                     );
                 }
@@ -124,24 +124,24 @@ impl InstanceActor {
     /// override is rejected, unless both stop the guest.
     pub(crate) fn act_past_master(
         &mut self,
-        what: PastMaster,
+        action: PastMaster,
         forced: bool,
         reply: Reply<Result<Vec<String>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         if !hold_calls(self) {
-            return self.act_later(what, forced, reply);
+            return self.act_later(action, forced, reply);
         }
-        if matches!(what, PastMaster::Stop { .. }) {
+        if matches!(action, PastMaster::Stop { .. }) {
             self.env.stops.begin(self.instance);
         }
         let env = Arc::clone(&self.env);
         let instance = self.instance;
-        let acting = async move {
-            let _at_work = env.call_at_work();
-            act_past_master(&env, instance, what, forced).await
+        let run = async move {
+            let _running = env.call_at_work();
+            act_past_master(&env, instance, action, forced).await
         };
-        ctx.spawn_then(acting, move |actor, done, ctx| {
+        ctx.spawn_then(run, move |actor, result, ctx| {
             actor.console.open();
             actor.look(ctx);
             // Any record of an earlier shutdown of the guest is obsolete now.
@@ -150,40 +150,44 @@ impl InstanceActor {
                 node.list_guests(ctx);
                 node.report_local(ctx);
             });
-            reply.send(done);
+            reply.send(result);
             actor.env.stops.end(instance);
             release_calls(actor, ctx);
         });
     }
 
-    fn tell_node<F>(&self, told: F)
+    fn tell_node<F>(&self, callback: F)
     where
         F: FnOnce(&mut NodeActor, &mut Context<NodeActor>) + Send + 'static,
     {
         if let Some(node) = self.refs.node.get()
-            && let Err(why) = node.act(told)
+            && let Err(error) = node.act(callback)
         {
-            tracing::debug!(instance = %self.instance, %why, "could not notify the node of a call");
+            let instance = self.instance;
+            tracing::debug!(%instance, %error, "could not notify the node of a call");
         }
     }
 
     /// Switches the console to this guest, or closes it if there is none.
-    fn follow(&mut self, found: Option<&GuestReport>, ctx: &mut Context<Self>) {
-        let same = |guest: &Followed| {
-            found.is_some_and(|r| r.epoch == guest.epoch && r.hypervisor == guest.hypervisor)
+    fn follow(&mut self, current: Option<&GuestReport>, ctx: &mut Context<Self>) {
+        let is_current = |guest: &Followed| {
+            current.is_some_and(|report| {
+                report.epoch == guest.epoch && report.hypervisor == guest.hypervisor
+            })
         };
-        if self.guest.as_ref().is_some_and(same) {
+        if self.guest.as_ref().is_some_and(is_current) {
             return;
         }
-        if let Some(former) = self.guest.take() {
-            former.gone.send_replace(true);
+        if let Some(previous) = self.guest.take() {
+            previous.gone.send_replace(true);
         }
-        let Some(report) = found else { return self.console.close() };
+        let Some(report) = current else { return self.console.close() };
         let hypervisor = match self.env.hypervisors.get(report.hypervisor) {
             Ok(hypervisor) => hypervisor,
             Err(error) => {
-                let why = guest_fault(&error, "follow a guest").one_line();
-                return tracing::warn!(instance = %self.instance, why, "could not monitor a guest");
+                let reason = guest_fault(&error, "follow a guest").one_line();
+                let instance = self.instance;
+                return tracing::warn!(%instance, reason, "could not monitor a guest");
             }
         };
         self.console.open();
@@ -316,17 +320,17 @@ impl Handler<ReadConsole> for InstanceActor {
         }
         self.n_readers += 1;
         let wait = Duration::from(message.wait).min(WAIT_MAX);
-        let until = (Instant::now() + wait).min(reply_by(ctx));
+        let deadline = (Instant::now() + wait).min(reply_by(ctx));
         let console = self.console.clone();
         let env = Arc::clone(&self.env);
         let instance = self.instance;
         let read = async move {
-            let chunk = console.read(message.offset, until).await;
+            let chunk = console.read(message.offset, deadline).await;
             if !chunk.closed || !chunk.bytes.is_empty() {
                 return chunk;
             }
             console.restore(&env.hypervisors, instance).await;
-            console.read(message.offset, until).await
+            console.read(message.offset, deadline).await
         };
         ctx.spawn_then(read, move |actor, chunk, _| {
             actor.n_readers -= 1;
@@ -350,9 +354,9 @@ impl Handler<WriteConsole> for InstanceActor {
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
         let console = self.console.clone();
-        let until = reply_by(ctx);
+        let deadline = reply_by(ctx);
         let instance = self.instance;
-        let write = async move { console.write(message.bytes, until).await };
+        let write = async move { console.write(message.bytes, deadline).await };
         ctx.spawn_then(write, move |_, written, _| {
             let attempted = || format!("write to the console of instance {instance}");
             reply.send(written.map_err(|fault: Fault| fault.within(attempted())));

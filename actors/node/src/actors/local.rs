@@ -49,28 +49,28 @@ impl LocalActor {
     fn act(
         &self,
         instance: InstanceUuid,
-        what: PastMaster,
+        action: PastMaster,
         force: bool,
         reply: Reply<Done>,
         ctx: &mut Context<Self>,
     ) {
         let system = ctx.system().clone();
-        let asked = async move { master_seen(&system).await };
-        ctx.spawn_then(asked, move |queue, seen, ctx| {
-            if let (MasterSeen::Reachable { master }, false) = (&seen, force) {
+        let check = async move { master_seen(&system).await };
+        ctx.spawn_then(check, move |actor, status, ctx| {
+            if let (MasterSeen::Reachable { master }, false) = (&status, force) {
                 let text = format!("master {master} is reachable, and can do this as a job");
                 return reply.send(Err(Fault::new(FaultCode::WrongState, text)));
             }
-            let forced = matches!(seen, MasterSeen::Reachable { .. });
-            let guest = match activate(ctx.system(), &queue.env, &queue.refs, instance) {
+            let forced = matches!(status, MasterSeen::Reachable { .. });
+            let guest = match activate(ctx.system(), &actor.env, &actor.refs, instance) {
                 Ok(guest) => guest,
-                Err(why) => return reply.send(Err(not_reached(instance, &why))),
+                Err(error) => return reply.send(Err(not_reached(instance, &error))),
             };
-            let told = guest.act(move |guest: &mut InstanceActor, ctx| {
-                guest.act_past_master(what, forced, reply, ctx);
+            let sent = guest.act(move |guest: &mut InstanceActor, ctx| {
+                guest.act_past_master(action, forced, reply, ctx);
             });
-            if let Err(why) = told {
-                tracing::warn!(%instance, %why, "a local action did not reach the guest");
+            if let Err(error) = sent {
+                tracing::warn!(%instance, %error, "a local action did not reach the guest");
             }
         });
     }
@@ -89,28 +89,28 @@ impl LocalActor {
     {
         let guest = match activate(ctx.system(), &self.env, &self.refs, instance) {
             Ok(guest) => guest,
-            Err(why) => return reply.send(Err(not_reached(instance, &why))),
+            Err(error) => return reply.send(Err(not_reached(instance, &error))),
         };
-        let left = ctx.delivery().onward(Duration::MAX);
-        let asked = guest.to::<M>().ask_with(message, left);
-        ctx.spawn_then(asked, |_, answer, _| {
+        let timeout = ctx.delivery().onward(Duration::MAX);
+        let request = guest.to::<M>().ask_with(message, timeout);
+        ctx.spawn_then(request, |_, answer, _| {
             reply.send(answer.unwrap_or_else(|error| Err(Fault::from_ask(&error))));
         });
     }
 }
 
-fn not_reached(instance: InstanceUuid, why: &gantry_wire::NotDelivered) -> Fault {
-    Fault::from_error(FaultCode::NotDelivered, format!("reach the guest of {instance}"), why)
+fn not_reached(instance: InstanceUuid, error: &gantry_wire::NotDelivered) -> Fault {
+    Fault::from_error(FaultCode::NotDelivered, format!("reach the guest of {instance}"), error)
 }
 
 /// Checks whether a master with a quorum is reachable.
 async fn master_seen(system: &System) -> MasterSeen {
     let cluster = system.actor_ref::<ConfirmMaster>(cluster_path());
-    let asked = tokio::time::timeout(
+    let request = tokio::time::timeout(
         MASTER_PATIENCE + Duration::from_secs(1),
         cluster.ask(ConfirmMaster {}, MASTER_PATIENCE),
     );
-    let reason = match asked.await {
+    let reason = match request.await {
         Ok(Ok(Ok(master))) => return MasterSeen::Reachable { master },
         Ok(Ok(Err(fault))) => fault.one_line(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
@@ -120,12 +120,12 @@ async fn master_seen(system: &System) -> MasterSeen {
 }
 
 /// Merges the running guests and the recorded starts into one row per instance, sorted by name.
-fn rows(all: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
-    let AllGuests { guests, unreadable } = all;
-    let known = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);
-    let running = |guest: GuestReport| {
-        let start = known(guest.instance);
-        let of_this_run = start.filter(|start| start.spec.epoch == guest.epoch);
+fn rows(listing: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
+    let AllGuests { guests, unreadable } = listing;
+    let last_start = |id: InstanceUuid| starts.iter().find(|start| start.spec.instance == id);
+    let running_row = |guest: GuestReport| {
+        let start = last_start(guest.instance);
+        let current_start = start.filter(|start| start.spec.epoch == guest.epoch);
         LocalGuest {
             instance: guest.instance,
             name: guest.name,
@@ -133,11 +133,11 @@ fn rows(all: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
             state: Some(guest.state),
             unreadable: None,
             epoch: guest.epoch,
-            since: of_this_run.map(|start| start.at),
+            since: current_start.map(|start| start.at),
             startable: start.is_some(),
         }
     };
-    let mut rows: Vec<LocalGuest> = guests.into_iter().map(running).collect();
+    let mut rows: Vec<LocalGuest> = guests.into_iter().map(running_row).collect();
     for start in &starts {
         let id = start.spec.instance;
         if rows.iter().any(|row| row.instance == id) {
@@ -155,7 +155,7 @@ fn rows(all: AllGuests, starts: Vec<LastStart>) -> Vec<LocalGuest> {
             startable: true,
         });
     }
-    rows.sort_by(|one, other| one.name.cmp(&other.name));
+    rows.sort_by(|left, right| left.name.cmp(&right.name));
     rows
 }
 
@@ -183,7 +183,7 @@ impl Handler<QueryLocalGuests> for LocalActor {
     ) {
         let env = Arc::clone(&self.env);
         let system = ctx.system().clone();
-        let look = async move {
+        let query = async move {
             let starts = env.journal("read last starts", |journal| journal.last_starts());
             let master = async {
                 if message.look_for_master {
@@ -192,11 +192,11 @@ impl Handler<QueryLocalGuests> for LocalActor {
                     MasterSeen::NotAsked
                 }
             };
-            let (all, starts, master) = tokio::join!(list_all(&env), starts, master);
+            let (listing, starts, master) = tokio::join!(list_all(&env), starts, master);
             let starts = starts.map_err(|error| error.fault("find out what was started here"))?;
-            Ok(LocalGuests { node: env.name.clone(), master, guests: rows(all?, starts) })
+            Ok(LocalGuests { node: env.name.clone(), master, guests: rows(listing?, starts) })
         };
-        ctx.spawn_then(look, |_, guests, _| reply.send(guests));
+        ctx.spawn_then(query, |_, guests, _| reply.send(guests));
     }
 }
 

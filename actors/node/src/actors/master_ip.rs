@@ -58,17 +58,17 @@ impl MasterIpActor {
     }
 
     /// Deactivates the address if it may be active, and schedules a retry if that fails.
-    fn release(&mut self, then: impl FnOnce(Done) + 'static, ctx: &mut Context<Self>) {
+    fn release(&mut self, on_done: impl FnOnce(Done) + 'static, ctx: &mut Context<Self>) {
         self.lapse = None;
-        let Some(has) = self.has.clone() else { return then(Ok(())) };
+        let Some(held) = self.has.clone() else { return on_done(Ok(())) };
         // Do not wait for the hooks: another machine may be about to activate the address.
-        self.run_scripts(MasterHook::IpTurndown, HookPhase::Pre, &has, ctx);
-        let released = release(Arc::clone(&self.env), has.address.clone());
+        self.run_scripts(MasterHook::IpTurndown, HookPhase::Pre, &held, ctx);
+        let released = release(Arc::clone(&self.env), held.address.clone());
         ctx.hold_then(released, move |actor, released, ctx| {
             match &released {
                 Ok(()) => {
                     actor.has = None;
-                    actor.run_scripts(MasterHook::IpTurndown, HookPhase::Post, &has, ctx);
+                    actor.run_scripts(MasterHook::IpTurndown, HookPhase::Post, &held, ctx);
                 }
                 Err(fault) => {
                     tracing::warn!(
@@ -78,16 +78,16 @@ impl MasterIpActor {
                     actor.release_after(AGAIN, ctx);
                 }
             }
-            then(released);
+            on_done(released);
         });
     }
 
     /// Runs hook scripts in the background, and ignores their result.
-    fn run_scripts(&self, hook: MasterHook, phase: HookPhase, has: &Has, ctx: &Context<Self>) {
+    fn run_scripts(&self, hook: MasterHook, phase: HookPhase, held: &Has, ctx: &Context<Self>) {
         let env = Arc::clone(&self.env);
-        let cluster = has.cluster.clone();
-        let about = about(&has.address);
-        let run = async move { drop(run_as_master(&env, hook, phase, &cluster, &about).await) };
+        let cluster = held.cluster.clone();
+        let variables = about(&held.address);
+        let run = async move { drop(run_as_master(&env, hook, phase, &cluster, &variables).await) };
         drop(ctx.system().spawn_task(run));
     }
 
@@ -121,26 +121,26 @@ async fn journal<T: Send + 'static>(
 }
 
 /// Rejects a leader that has been replaced, which it may not know yet.
-async fn admit(env: &NodeEnv, reign: ReignId) -> Done {
-    journal(env, "follow the master", move |journal| journal.install_reign(reign, &[])).await?;
+async fn admit(env: &NodeEnv, term: ReignId) -> Done {
+    journal(env, "follow the master", move |journal| journal.install_reign(term, &[])).await?;
     Ok(())
 }
 
 /// Activates the address or renews its lease. Updates `held` at each step, so that it is accurate
 /// even after a failure.
-async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Done {
-    let HoldMasterIp { reign, address, cluster } = wanted;
-    admit(env, reign).await?;
-    match has.as_ref() {
-        Some(Has { address: present, since: Some(since), .. }) if *present == address => {
+async fn hold(env: &NodeEnv, held: &mut Option<Has>, request: HoldMasterIp) -> Done {
+    let HoldMasterIp { reign: term, address, cluster } = request;
+    admit(env, term).await?;
+    match held.as_ref() {
+        Some(Has { address: current, since: Some(since), .. }) if *current == address => {
             let announce = since.elapsed() < ANNOUNCE_FOR;
             return env.master_address.keep(&address, TERM, announce).await;
         }
         // A failed release must not block the new address: the operator may have replaced the
         // setup script because it fails.
-        Some(former) if former.address != address => {
-            if let Err(fault) = env.master_address.release(&former.address).await {
-                let ip = former.address.ip;
+        Some(previous) if previous.address != address => {
+            if let Err(fault) = env.master_address.release(&previous.address).await {
+                let ip = previous.address.ip;
                 let fault = fault.one_line();
                 tracing::warn!(%ip, fault, "the former master IP may still be active on this node");
             }
@@ -148,18 +148,18 @@ async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Don
         Some(_) | None => {}
     }
     let hook = MasterHook::IpTurnup;
-    let told = about(&address);
-    let denials = run_as_master(env, hook, HookPhase::Pre, &cluster, &told).await;
+    let variables = about(&address);
+    let denials = run_as_master(env, hook, HookPhase::Pre, &cluster, &variables).await;
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
     }
-    let noted = address.clone();
-    let note = move |journal: &Journal| journal.note_master_ip(Some(&noted));
-    journal(env, "record the master IP", note).await?;
-    *has = Some(Has { address: address.clone(), cluster: cluster.clone(), since: None });
+    let recorded = address.clone();
+    let record = move |journal: &Journal| journal.note_master_ip(Some(&recorded));
+    journal(env, "record the master IP", record).await?;
+    *held = Some(Has { address: address.clone(), cluster: cluster.clone(), since: None });
     env.master_address.take(&address, TERM).await?;
-    tracing::info!(ip = %address.ip, %reign, "activated the master IP on this node");
-    *has = Some(Has { address, cluster, since: Some(Instant::now()) });
+    tracing::info!(ip = %address.ip, %term, "activated the master IP on this node");
+    *held = Some(Has { address, cluster, since: Some(Instant::now()) });
     Ok(())
 }
 
@@ -173,10 +173,10 @@ impl Actor for MasterIpActor {
     /// A starting node is not the master yet, so it releases any address that an earlier run left.
     fn started(&mut self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        let left = async move {
+        let leftover = async move {
             journal(&env, "look for a master IP of an earlier run", Journal::master_ip).await
         };
-        ctx.hold_then(left, |actor, left, ctx| match left {
+        ctx.hold_then(leftover, |actor, leftover, ctx| match leftover {
             Ok(None) => {}
             Ok(Some(address)) => {
                 actor.has = Some(Has { address, cluster: String::new(), since: None });
@@ -195,24 +195,24 @@ impl Actor for MasterIpActor {
 impl Handler<HoldMasterIp> for MasterIpActor {
     fn handle(&mut self, message: HoldMasterIp, reply: Reply<Done>, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        let mut has = self.has.clone();
-        let held = async move {
-            let held = hold(&env, &mut has, message).await;
-            (has, held)
+        let mut held = self.has.clone();
+        let activate = async move {
+            let result = hold(&env, &mut held, message).await;
+            (held, result)
         };
-        ctx.hold_then(held, move |actor, (has, held), ctx| {
-            let before = std::mem::replace(&mut actor.has, has);
-            let is_up = |has: &Has| has.since.is_some();
+        ctx.hold_then(activate, move |actor, (held, result), ctx| {
+            let before = std::mem::replace(&mut actor.has, held);
+            let is_up = |held: &Has| held.since.is_some();
             if let Some(now) = actor.has.clone().filter(is_up)
                 && before.is_none_or(|before| !is_up(&before) || before.address != now.address)
             {
                 actor.run_scripts(MasterHook::IpTurnup, HookPhase::Post, &now, ctx);
             }
             // A failure does not extend the lease: unless a retry succeeds, the address expires.
-            if held.is_ok() || actor.lapse.is_none() {
+            if result.is_ok() || actor.lapse.is_none() {
                 actor.release_after(TERM, ctx);
             }
-            reply.send(held);
+            reply.send(result);
         });
     }
 }

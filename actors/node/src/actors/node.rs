@@ -102,35 +102,38 @@ impl NodeActor {
     }
 
     /// Adopts the guests of an earlier run. No other message is handled meanwhile.
-    fn adopt(&mut self, retry: Duration, ctx: &mut Context<Self>) {
+    fn adopt(&mut self, backoff: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        ctx.hold_then(find_all(env), move |actor, found, ctx| match found {
-            Ok((info, all)) => actor.adopted(info, all, ctx),
+        ctx.hold_then(find_all(env), move |actor, result, ctx| match result {
+            Ok((info, listing)) => actor.adopted(info, listing, ctx),
             Err(fault) => {
-                let why = fault.one_line();
-                tracing::error!(why, "could not look for guests from before the daemon's restart");
+                let reason = fault.one_line();
+                tracing::error!(
+                    reason,
+                    "could not look for guests from before the daemon's restart"
+                );
                 actor.readiness.send_replace(Readiness::NotYet(fault));
-                let wait = async move { tokio::time::sleep(retry).await };
+                let wait = async move { tokio::time::sleep(backoff).await };
                 ctx.hold_then(wait, move |actor, (), ctx| {
-                    actor.adopt((retry * 2).min(ADOPT_RETRY_MAX), ctx);
+                    actor.adopt((backoff * 2).min(ADOPT_RETRY_MAX), ctx);
                 });
             }
         });
     }
 
-    fn adopted(&mut self, info: NodeInfo, all: AllGuests, ctx: &mut Context<Self>) {
-        let AllGuests { guests, unreadable } = all;
+    fn adopted(&mut self, info: NodeInfo, listing: AllGuests, ctx: &mut Context<Self>) {
+        let AllGuests { guests, unreadable } = listing;
         tracing::info!(n_guests = guests.len(), "guests were adopted");
         self.log_unreadable(&unreadable);
         for guest in &guests {
             self.tell_instance(guest.instance, true, ctx);
         }
         self.settle_local_acts(&guests, ctx);
-        let some_left_out = info.hypervisors.len() < self.env.hypervisors.iter().count();
+        let is_info_incomplete = info.hypervisors.len() < self.env.hypervisors.iter().count();
         let first = self.env.feed_next.load(Ordering::Relaxed);
         self.feed = Some(FeedState::new(info, guests, unreadable, first));
         self.begin_reports(ctx);
-        if some_left_out {
+        if is_info_incomplete {
             self.measure(ctx);
         }
         self.relist_later(ctx);
@@ -165,9 +168,9 @@ impl NodeActor {
     }
 
     /// Reports to a new leader immediately, because it knows nothing about this node.
-    fn report_to(&mut self, reign: ReignId, ctx: &mut Context<Self>) {
-        if self.reign < Some(reign) {
-            self.reign = Some(reign);
+    fn report_to(&mut self, term: ReignId, ctx: &mut Context<Self>) {
+        if self.reign < Some(term) {
+            self.reign = Some(term);
             self.feed(FeedEvent::NewMaster, ctx);
         }
     }
@@ -184,9 +187,9 @@ impl NodeActor {
 }
 
 async fn find_all(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
-    let all = list_all(&env).await?;
-    let guests = all.guests.iter().cloned().map(Arc::new).collect();
-    Ok((facts::node_info(&env, guests, facts::START_PATIENCE).await?, all))
+    let listing = list_all(&env).await?;
+    let guests = listing.guests.iter().cloned().map(Arc::new).collect();
+    Ok((facts::node_info(&env, guests, facts::START_PATIENCE).await?, listing))
 }
 
 impl Actor for NodeActor {
@@ -248,8 +251,8 @@ impl Handler<CallNode> for NodeActor {
         }
         // A power cycle is meant for a hung node, so it bypasses the call queue and the journal.
         let env = Arc::clone(&self.env);
-        let acting = async move { crate::calls::handler(&message.call).act(&env).await };
-        ctx.spawn_then(acting, |_, answer, _| reply.send(answer));
+        let power_cycle = async move { crate::calls::handler(&message.call).act(&env).await };
+        ctx.spawn_then(power_cycle, |_, answer, _| reply.send(answer));
     }
 }
 
@@ -261,7 +264,7 @@ impl Handler<InstallReign> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let reign = message.reign;
+        let term = message.reign;
         let install = async move {
             let install = move |journal: &crate::journal::Journal| {
                 journal.install_reign(message.reign, &message.steps)
@@ -270,12 +273,12 @@ impl Handler<InstallReign> for NodeActor {
         };
         ctx.spawn_then(install, move |actor, installed, ctx| {
             if installed.is_ok() {
-                tracing::info!(%reign, "accepted a new master");
-                actor.report_to(reign, ctx);
+                tracing::info!(%term, "accepted a new master");
+                actor.report_to(term, ctx);
             }
             let answer = match installed {
                 Ok(results) => Ok(ReignInstalled { results }),
-                Err(error) => Err(error.fault(&format!("install reign {reign}"))),
+                Err(error) => Err(error.fault(&format!("install reign {term}"))),
             };
             reply.send(answer);
         });
@@ -290,16 +293,16 @@ impl Handler<FollowMaster> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let reign = message.reign;
+        let term = message.reign;
         let following = async move {
-            obey(&env, reign).await?;
+            obey(&env, term).await?;
             env.membership.follow_master(message).await
         };
-        ctx.spawn_then(following, move |actor, held, ctx| {
-            if held.is_ok() {
-                actor.report_to(reign, ctx);
+        ctx.spawn_then(following, move |actor, result, ctx| {
+            if result.is_ok() {
+                actor.report_to(term, ctx);
             }
-            reply.send(held);
+            reply.send(result);
         });
     }
 }
@@ -312,26 +315,26 @@ impl Handler<Depart> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let departing = async move {
+        let leave = async move {
             obey(&env, message.reign).await?;
             tracing::warn!("this node was removed from its cluster, and leaves it");
             env.membership.forget().await
         };
-        ctx.spawn_then(departing, move |actor, departed, ctx| {
-            if departed.is_ok() {
+        ctx.spawn_then(leave, move |actor, result, ctx| {
+            if result.is_ok() {
                 actor.leave_soon(ctx);
             }
-            reply.send(departed);
+            reply.send(result);
         });
     }
 }
 
 /// Accepts the leader of this term, unless the journal has a newer term. A former leader may not
 /// know yet that it has been replaced.
-pub(super) async fn obey(env: &NodeEnv, reign: ReignId) -> Result<(), Fault> {
-    let install = move |journal: &crate::journal::Journal| journal.install_reign(reign, &[]);
+pub(super) async fn obey(env: &NodeEnv, term: ReignId) -> Result<(), Fault> {
+    let install = move |journal: &crate::journal::Journal| journal.install_reign(term, &[]);
     let installed = env.journal("record the new master", install).await;
-    installed.map_err(|error| error.fault(&format!("follow the master of reign {reign}")))?;
+    installed.map_err(|error| error.fault(&format!("follow the master of reign {term}")))?;
     Ok(())
 }
 
@@ -343,8 +346,8 @@ impl Handler<GatherFacts> for NodeActor {
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        let until = ctx.delivery().deadline;
-        let gather = facts::gather(env, message.queries, self.guests(), until);
+        let deadline = ctx.delivery().deadline;
+        let gather = facts::gather(env, message.queries, self.guests(), deadline);
         ctx.spawn_then(gather, move |_, facts, _| reply.send(facts));
     }
 }
@@ -358,27 +361,29 @@ impl Handler<QueryActors> for NodeActor {
     ) {
         let node = self.env.name.as_str();
         let clock = ctx.system().platform().clock();
-        let now = (clock.now(), clock.wall());
-        reply.send(Ok(ctx.system().actors().iter().map(|info| row(node, info, now)).collect()));
+        let now = clock.now();
+        let wall = clock.wall();
+        let actors = ctx.system().actors();
+        reply.send(Ok(actors.iter().map(|info| row(node, info, now, wall)).collect()));
     }
 }
 
 /// `now` and `wall` are the current time on the monotonic clock and on the wall clock. They are
 /// used to convert instants into timestamps.
-fn row(node: &str, info: &ActorInfo, (now, wall): (Instant, Duration)) -> ActorRow {
-    let in_us = |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+fn row(node: &str, info: &ActorInfo, now: Instant, wall: Duration) -> ActorRow {
+    let to_micros = |took: Duration| u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     ActorRow {
         node: node.to_owned(),
         path: info.path.to_string(),
         mailbox: info.mailbox_messages,
         handled: info.handled,
         restarts: u64::from(info.restarts),
-        slowest: info.slowest.first().map(|(name, took)| ((*name).to_owned(), in_us(*took))),
+        slowest: info.slowest.first().map(|(name, took)| ((*name).to_owned(), to_micros(*took))),
         stalls: u64::from(info.stalls),
         last_stall: info.last_stall.map(|stall| StallRow {
             during: stall.during.to_owned(),
-            since: Timestamp(in_us(wall.saturating_sub(now.duration_since(stall.since)))),
-            took: Millis(in_us(stall.took) / 1000),
+            since: Timestamp(to_micros(wall.saturating_sub(now.duration_since(stall.since)))),
+            took: Millis(to_micros(stall.took) / 1000),
             is_over: stall.is_over,
         }),
     }
@@ -392,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_are_told_of_a_stall_in_wall_time() {
+    fn stalls_are_reported_in_wall_clock_time() {
         let since = Instant::now();
         let stall = Stall {
             during: "node.call",
@@ -416,7 +421,7 @@ mod tests {
             slowest: Vec::new(),
         };
         let later = Duration::from_secs(40);
-        let row = row("node1.example", &info, (since + later, Duration::from_secs(1000)));
+        let row = row("node1.example", &info, since + later, Duration::from_secs(1000));
         let expected = StallRow {
             during: "node.call".to_owned(),
             since: Timestamp(960_000_000),

@@ -44,10 +44,10 @@ pub(super) async fn on_thread<T: Send + 'static>(
 pub(crate) async fn look(
     env: &NodeEnv,
     repository: &Repository,
-    question: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
+    query: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
 ) -> Fact {
     let repository = repository.clone();
-    let answer = on_thread(env, move || question(Archive::open(&repository)?)).await;
+    let answer = on_thread(env, move || query(Archive::open(&repository)?)).await;
     answer.unwrap_or_else(|error| Fact::No { reason: ErrorChain(&*error).to_string() })
 }
 
@@ -71,8 +71,8 @@ async fn begin(
             outcome.notes.push(note.to_owned());
             return Ok(None);
         }
-        BackupAction::ChangeKey(new) => {
-            on_thread(env, move || Archive::change_key(&repository, &new)).await?;
+        BackupAction::ChangeKey(new_key) => {
+            on_thread(env, move || Archive::change_key(&repository, &new_key)).await?;
             return Ok(None);
         }
         BackupAction::Create(new) => {
@@ -81,16 +81,16 @@ async fn begin(
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
             let archive = open().await?;
             let target = open_disk(env, &disk, true).await?;
-            let new = move || Restore::new(archive, (&instance, id, &from), target, is_blank);
-            Box::new(on_thread(env, new).await?)
+            let start = move || Restore::new(archive, &instance, id, &from, target, is_blank);
+            Box::new(on_thread(env, start).await?)
         }
         BackupAction::Live(live) => {
             let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
             let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
             let archive = open().await?;
             let target = open_disk(env, &disk, true).await?;
-            let new = move || Restore::new(archive, (&live.name, live.id, &from), target, is_blank);
-            Box::new(on_thread(env, new).await?)
+            let start = move || Restore::new(archive, &live.name, live.id, &from, target, is_blank);
+            Box::new(on_thread(env, start).await?)
         }
         BackupAction::Verify { instance, id, disks } => {
             let archive = open().await?;
@@ -98,9 +98,9 @@ async fn begin(
                 on_thread(env, move || Verify::new(archive, instance.as_ref(), id, disks)).await?,
             )
         }
-        BackupAction::Prune(victims) => {
+        BackupAction::Prune(selection) => {
             let archive = open().await?;
-            Box::new(on_thread(env, move || Prune::new(archive, &victims, keep)).await?)
+            Box::new(on_thread(env, move || Prune::new(archive, &selection, keep)).await?)
         }
     }))
 }
@@ -110,10 +110,10 @@ async fn begin(
 async fn advance(
     env: &NodeEnv,
     call: &NodeBackup,
-    time: Duration,
+    time_slice: Duration,
     outcome: &mut CallOutcome,
 ) -> Result<Option<gantry_model::rpc::progress::Progress>, Failure> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {
             env.loans.end(live.instance);
@@ -122,25 +122,25 @@ async fn advance(
         live_restore::lend(env, &call.repository, live).await?;
         match live.stage {
             LiveStage::Cover => return live_restore::cover(env, live).await.map(|()| None),
-            LiveStage::Merge => return live_restore::merge(env, live, time).await,
+            LiveStage::Merge => return live_restore::merge(env, live, time_slice).await,
             LiveStage::Fill { .. } | LiveStage::End => {}
         }
     }
-    let mut patience = call.instance().map(|it| env.stops.patience(it, DUMP_TIME));
+    let mut deadline = call.instance().map(|instance| env.stops.patience(instance, DUMP_TIME));
     if env.backups.all().get(&place(call)).is_none_or(|(id, _)| *id != call.work) {
         let _replaced = env.backups.all().remove(&place(call));
         let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };
         env.backups.all().insert(place(call), (call.work, work));
     }
     loop {
-        if patience.as_mut().is_some_and(|it| it.left() == Left::GivenUp) {
+        if deadline.as_mut().is_some_and(|deadline| deadline.left() == Left::GivenUp) {
             return Err(Canceled.into());
         }
         if uses_scratch(&call.action) {
             check_scratch(env).await?;
         }
-        let resting = env.backups.all().remove(&place(call));
-        let (id, mut work) = resting.ok_or(Canceled)?;
+        let parked = env.backups.all().remove(&place(call));
+        let (id, mut work) = parked.ok_or(Canceled)?;
         let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
         env.backups.all().insert(place(call), (id, work));
         gantry_host::stall::made();
@@ -149,7 +149,7 @@ async fn advance(
                 outcome.notes.push(summary);
                 return Ok(None);
             }
-            Progress::Part(part) if begun.elapsed() >= time => return Ok(Some(part)),
+            Progress::Part(part) if started_at.elapsed() >= time_slice => return Ok(Some(part)),
             Progress::Part(_) => {}
         }
     }
@@ -157,8 +157,11 @@ async fn advance(
 
 /// Releases the task's resources, whether it has succeeded or not. Returns warnings.
 async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
-    let resting = env.backups.all().remove(&place(call));
-    let abandon = move || resting.map_or(Ok(()), |(_, mut work)| work.abandon());
+    let parked = env.backups.all().remove(&place(call));
+    let abandon = move || match parked {
+        Some((_, mut work)) => work.abandon(),
+        None => Ok(()),
+    };
     let abandoned = on_thread(env, abandon).await;
     let mut warnings = release(env, &call.action, is_done).await;
     warnings.extend(abandoned.err().map(|error| ErrorChain(&*error).to_string()));
@@ -168,19 +171,19 @@ async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
 async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
     let attempted = format!("use repository {}", call.repository.name);
     let mut outcome = CallOutcome::default();
-    if let Some(time) = call.report_after {
+    if let Some(time_slice) = call.report_after {
         // Check on every call, because a guest can be started without the master.
-        let idle = match &call.action {
+        let exclusive_disks = match &call.action {
             BackupAction::Create(new) if new.reads == BackupSource::Disks => {
                 new.disks.iter().map(|(_, disk)| disk).collect()
             }
             BackupAction::Restore { disk, .. } => vec![&**disk],
             _ => Vec::new(),
         };
-        for disk in idle {
+        for disk in exclusive_disks {
             refuse_in_use(env, disk, &attempted).await?;
         }
-        match advance(env, call, time.into(), &mut outcome).await {
+        match advance(env, call, time_slice.into(), &mut outcome).await {
             Ok(Some(progress)) => {
                 let unfinished = NodeBackup::outcome(progress.done).with_progress(progress);
                 return Ok(CallOutcome { warnings: outcome.warnings, ..unfinished });

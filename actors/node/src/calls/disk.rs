@@ -122,7 +122,9 @@ const OPEN_PAUSE: Duration = Duration::from_millis(300);
 /// not fail for a mounted one.
 pub(super) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
     for _ in 0..OPEN_LOOKS {
-        if !disk.template().is_on_lvm() || !storage.find(disk).await?.is_some_and(|it| it.in_use) {
+        if !disk.template().is_on_lvm()
+            || !storage.find(disk).await?.is_some_and(|volume| volume.in_use)
+        {
             return Ok(());
         }
         tokio::time::sleep(OPEN_PAUSE).await;
@@ -137,9 +139,9 @@ impl CallHandler for DiskActivate {
             let verb = if self.active { "activate" } else { "deactivate" };
             let attempted = format!("{verb} {}", name_of(disk));
             let storage = storage_of(env, disk, &attempted)?;
-            let refused = |it| disk_fault(&it, &attempted);
+            let to_fault = |error| disk_fault(&error, &attempted);
             if self.active {
-                let device = storage.attach(disk).await.map_err(refused)?;
+                let device = storage.attach(disk).await.map_err(to_fault)?;
                 disk_links::add(env, disk, &device, None).await;
                 let outcome = match device {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
@@ -151,10 +153,10 @@ impl CallHandler for DiskActivate {
             refuse_in_use(env, disk, &attempted).await?;
             disk_links::remove(env, disk).await;
             if let Some(mirror) = storage.capabilities().mirror {
-                mirror.stop(disk).await.map_err(refused)?;
+                mirror.stop(disk).await.map_err(to_fault)?;
             } else {
-                await_closed(&*storage, disk).await.map_err(refused)?;
-                storage.detach(disk).await.map_err(refused)?;
+                await_closed(&*storage, disk).await.map_err(to_fault)?;
+                storage.detach(disk).await.map_err(to_fault)?;
             }
             Ok(CallOutcome::default())
         }
@@ -217,7 +219,7 @@ impl CallHandler for DiskCopy {
             for disk in [&self.from, &self.disk] {
                 refuse_in_use(env, disk, &attempted).await?;
             }
-            let copied = env.content.copy((&*from, &self.from), (&*to, &self.disk)).await;
+            let copied = env.content.copy(&*from, &self.from, &*to, &self.disk).await;
             copied.map(|()| CallOutcome::default()).map_err(|error| disk_fault(&error, &attempted))
         }
         .boxed()
@@ -254,7 +256,7 @@ pub(super) async fn used_by(
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
         let running = running.map_err(|error| guest_fault(&error, attempted))?;
-        let has_it = match (running, hypervisor.capabilities().hotplug) {
+        let uses_disk = match (running, hypervisor.capabilities().hotplug) {
             (None, _) => false,
             (Some(_), None) => true,
             (Some(_), Some(hotplug)) => {
@@ -263,7 +265,7 @@ pub(super) async fn used_by(
                 devices.contains(&gantry_hv::DeviceId::Disk(disk.uuid))
             }
         };
-        if has_it {
+        if uses_disk {
             return Ok(Some(hypervisor.kind()));
         }
     }
@@ -279,10 +281,11 @@ impl CallHandler for DiskWriteImage {
             let storage = storage_of(env, &self.disk, &attempted)?;
             if is_download(&self.image) {
                 let disk = &self.disk;
-                let image = (ImageUuid(self.disk.uuid.0), &*self.image);
+                let image = ImageUuid(self.disk.uuid.0);
                 let write =
                     async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
-                let written = super::images::with_raw(env, image, disk.instance, write).await;
+                let written =
+                    super::images::with_raw(env, image, &self.image, disk.instance, write).await;
                 written.map_err(|error| super::exports::dump::failed(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
@@ -317,10 +320,10 @@ impl CallHandler for DiskWipe {
         async move {
             let attempted = format!("wipe {} from offset {}", name_of(&self.disk), self.offset);
             let storage = storage_of(env, &self.disk, &attempted)?;
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;
             wiped.map_err(|error| disk_fault(&error, &attempted))?;
-            Ok(wipe_outcome(self, begun.elapsed()))
+            Ok(wipe_outcome(self, started_at.elapsed()))
         }
         .boxed()
     }
@@ -376,7 +379,7 @@ mod tests {
 
     // covers: D59
     #[test]
-    fn the_first_part_and_slow_ones_say_how_far_it_is() {
+    fn the_first_chunk_and_slow_chunks_report_progress() {
         let quick = Duration::from_secs(1);
         assert_eq!(progress(&wipe(0, 100), quick), ["* Wiping disk 1", " - done: 10.0% ETA: 9s"]);
         assert_eq!(progress(&wipe(100, 100), quick), Vec::<String>::new());

@@ -37,12 +37,12 @@ pub(super) async fn open(env: &NodeEnv, peer: NodeUuid, dump: &DumpFile) -> Resu
 pub(crate) async fn look(env: &NodeEnv, path: Option<String>) -> Result<Fact, Fault> {
     let exports = Exports::of(&env.state_dir);
     let attempted = "read the exports";
-    let look = move || match path {
-        Some(path) => exports.find(&path).map(|found| Fact::Export(found.map(Box::new))),
+    let read = move || match path {
+        Some(path) => exports.find(&path).map(|export| Fact::Export(export.map(Box::new))),
         None => exports.list().map(Fact::Exports),
     };
-    let found = env.quick(attempted, look).await.map_err(|error| pool_fault(&error, attempted))?;
-    Ok(found.unwrap_or_else(|error| Fact::No { reason: error.to_string() }))
+    let result = env.quick(attempted, read).await.map_err(|error| pool_fault(&error, attempted))?;
+    Ok(result.unwrap_or_else(|error| Fact::No { reason: error.to_string() }))
 }
 
 /// Applies the call to the export directory. Returns lines for the job's log.
@@ -73,7 +73,7 @@ impl CallHandler for NodeExport {
                 env.grants.all().insert(instance, (to, Grant::Read { path, stamp }));
             }
             Self::OfferAbroad { instance, secret, config, disks } => {
-                env.abroad.add(instance, &secret, (*config, disks));
+                env.abroad.add(instance, &secret, *config, disks);
             }
             Self::Finish { instance, .. }
             | Self::Abandon { instance, .. }
@@ -85,12 +85,12 @@ impl CallHandler for NodeExport {
         }
         let exports = Exports::of(&env.state_dir);
         let call = self.clone();
-        let failed = |error: Failure| {
+        let to_fault = |error: Failure| {
             Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                 .within("change the directory of exports")
         };
         on_thread(env, move || change(&exports, &call))
-            .map(move |done| done.map(CallOutcome::with_notes).map_err(failed))
+            .map(move |result| result.map(CallOutcome::with_notes).map_err(to_fault))
             .boxed()
     }
 

@@ -99,21 +99,23 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
 
 /// Executes a call that has not been started. `Err` means that the outcome is unknown.
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
-    let limit = call.timeout();
-    let ended = stall::unless_stalled(limit, handler(call).act(env)).await;
+    let timeout = call.timeout();
+    let result = stall::unless_stalled(timeout, handler(call).act(env)).await;
     // Progress reports that were not fetched are out of date now.
-    let (unheard, _) =
+    let (unfetched_notes, _) =
         call.remarks_on().map(|instance| env.remarks.take(instance)).unwrap_or_default();
-    match ended {
-        Ok(outcome) => Ok(result_of(
-            outcome.map(|it| CallOutcome { notes: [unheard, it.notes].concat(), ..it }),
-        )),
+    match result {
+        Ok(outcome) => Ok(result_of(outcome.map(|outcome| CallOutcome {
+            notes: [unfetched_notes, outcome.notes].concat(),
+            ..outcome
+        }))),
         Err(_) => {
-            let late = || {
-                let text = format!("{} made no progress for {limit:?}", call.wire_name());
+            let stalled = || {
+                let text = format!("{} made no progress for {timeout:?}", call.wire_name());
                 Fault::new(FaultCode::DeadlineExceeded, text)
             };
-            Ok(recovered(recover(env, call).await?).unwrap_or_else(|| StepResult::Failed(late())))
+            Ok(recovered(recover(env, call).await?)
+                .unwrap_or_else(|| StepResult::Failed(stalled())))
         }
     }
 }
@@ -128,9 +130,10 @@ async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
 }
 
 async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
-    let limit = TimeoutClass::Urgent.duration();
-    tokio::time::timeout(limit, handler(call).recover(env)).await.map_err(|_| {
-        let text = format!("no answer within {limit:?} about the outcome of {}", call.wire_name());
+    let timeout = TimeoutClass::Urgent.duration();
+    tokio::time::timeout(timeout, handler(call).recover(env)).await.map_err(|_| {
+        let text =
+            format!("no answer within {timeout:?} about the outcome of {}", call.wire_name());
         Fault::new(FaultCode::DeadlineExceeded, text)
     })
 }
@@ -141,8 +144,8 @@ fn recovered(recovery: Recovery) -> Option<StepResult> {
         Recovery::Done(outcome) => Some(StepResult::Done(outcome)),
         Recovery::Failed(fault) => Some(StepResult::Failed(fault)),
         Recovery::NotStarted => None,
-        Recovery::Unknown(why) => {
-            Some(StepResult::Failed(Fault::new(FaultCode::OutcomeUnknown, why)))
+        Recovery::Unknown(reason) => {
+            Some(StepResult::Failed(Fault::new(FaultCode::OutcomeUnknown, reason)))
         }
     }
 }

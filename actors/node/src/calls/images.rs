@@ -81,10 +81,10 @@ async fn first_copy(
     make: impl Future<Output = Result<CallOutcome, Failure>>,
 ) -> Result<CallOutcome, Failure> {
     let copy = files.copy();
-    let found = on_thread(env, move || ImageFiles::content(&copy)).await?;
-    let outcome = if found.is_none() { make.await? } else { CallOutcome::default() };
+    let existing = on_thread(env, move || ImageFiles::content(&copy)).await?;
+    let outcome = if existing.is_none() { make.await? } else { CallOutcome::default() };
     let keep = move || {
-        let content = found.map_or_else(|| files.keep(NEW, None), Ok)?;
+        let content = existing.map_or_else(|| files.keep(NEW, None), Ok)?;
         files.remove(false).map(|()| content)
     };
     let answer = NodeImage::outcome(ImageAnswer::Stored(on_thread(env, keep).await?)).answer;
@@ -99,17 +99,21 @@ async fn store(
     let (path, notes) = download::verify(env, &files, source).await?;
     let [new, inner] = [NEW, INNER].map(|name| files.path(name));
     let create = move || Ok((files.create(NEW)?, files.create(INNER)?));
-    let (made, unpacked) = on_thread(env, create).await?;
+    let (raw, unpacked) = on_thread(env, create).await?;
     // Errors name our local file, which means nothing to the user, so `explain` replaces the name.
-    let [own, own_inner] = [&path, &inner].map(|it| it.display().to_string());
+    let [local_path, local_inner] = [&path, &inner].map(|path| path.display().to_string());
     let convert = move || {
         let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
-        ImageFile::open(&image, &ImagePaths::anywhere())?.to_raw(&made, &new)
+        ImageFile::open(&image, &ImagePaths::anywhere())?.to_raw(&raw, &new)
     };
     let converted = env.content.work("convert an image", convert).await;
-    let given = without_query(&source.image);
-    let explain =
-        |error| ErrorChain(&error).to_string().replace(&own, given).replace(&own_inner, given);
+    let source_name = without_query(&source.image);
+    let explain = |error| {
+        ErrorChain(&error)
+            .to_string()
+            .replace(&local_path, source_name)
+            .replace(&local_inner, source_name)
+    };
     converted.map_err(explain)?;
     Ok(CallOutcome::with_notes(notes))
 }
@@ -118,38 +122,41 @@ async fn store(
 /// is a path or a URL.
 pub(super) async fn with_raw<T>(
     env: &NodeEnv,
-    (image, place): (ImageUuid, &str),
+    image: ImageUuid,
+    location: &str,
     instance: InstanceUuid,
     work: impl AsyncFnOnce(std::path::PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let files = ImageFiles::of(&env.state_dir, image);
-    let done = async {
+    let run = async {
         let prefetched = files.path(PREFETCHED);
         if on_thread(env, move || prefetched.try_exists()).await? {
             return work(files.path(PREFETCHED)).await;
         }
-        make_raw(env, (image, place), instance).await?;
+        make_raw(env, image, location, instance).await?;
         work(files.path(NEW)).await
     };
-    let done = done.await;
+    let result = run.await;
     let removed = on_thread(env, move || files.remove(true)).await;
-    done.and_then(|done| removed.map(|()| done))
+    result.and_then(|value| removed.map(|()| value))
 }
 
 /// Downloads an image and converts it to the raw file [`NEW`].
 async fn make_raw(
     env: &NodeEnv,
-    (image, place): (ImageUuid, &str),
+    image: ImageUuid,
+    location: &str,
     instance: InstanceUuid,
 ) -> Result<(), Failure> {
     let (checksum, checksums, signature, keyring) = Default::default();
-    let source = ImageSource { image: place.to_owned(), checksum, checksums, signature, keyring };
-    let mut patience = env.stops.patience(instance, DUMP_TIME);
+    let source =
+        ImageSource { image: location.to_owned(), checksum, checksums, signature, keyring };
+    let mut deadline = env.stops.patience(instance, DUMP_TIME);
     let make = async {
         let mut reporter = crate::call_output::Reporter::new(&env.remarks, instance);
         while let Some(progress) = download::wait(env, image, &source, SPACE_PAUSE).await? {
             reporter.report(progress);
-            if patience.left() == gantry_hv::Left::GivenUp {
+            if deadline.left() == gantry_hv::Left::GivenUp {
                 return Err(Canceled.into());
             }
             // curl aborts a download that stalls.
@@ -157,19 +164,20 @@ async fn make_raw(
         }
         store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
     };
-    let made = tokio::select! {
+    let result = tokio::select! {
         biased;
-        made = make => made,
-        Err(full) = watch_space(env, image) => Err(full),
+        result = make => result,
+        Err(error) = watch_space(env, image) => Err(error),
     };
     env.downloads.end(image);
-    made
+    result
 }
 
 /// Writes the file [`PREFETCHED`]. After a failure, removes all files of the image.
 async fn prefetch(
     env: &NodeEnv,
-    (image, url): (ImageUuid, &str),
+    image: ImageUuid,
+    url: &str,
     instance: InstanceUuid,
     size_max: MiB,
 ) -> Result<(), Failure> {
@@ -183,7 +191,7 @@ async fn prefetch(
         durable::rename(&new, &prefetched)
     };
     let fetched = async {
-        make_raw(env, (image, url), instance).await?;
+        make_raw(env, image, url, instance).await?;
         on_thread(env, keep).await
     };
     let fetched = fetched.await;
@@ -220,7 +228,8 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
 /// Copies an image from the first node in `from` that can provide it.
 async fn fetch(
     env: &NodeEnv,
-    (image, content): (ImageUuid, &ImageContent),
+    image: ImageUuid,
+    content: &ImageContent,
     from: &[(NodeUuid, String)],
     instance: InstanceUuid,
 ) -> Result<CallOutcome, Failure> {
@@ -228,7 +237,9 @@ async fn fetch(
     let part = instance.to_string();
     let copy = files.copy();
     let bytes = content.size.bytes();
-    if on_thread(env, move || Ok(copy.metadata().is_ok_and(|it| it.len() == bytes))).await? {
+    if on_thread(env, move || Ok(copy.metadata().is_ok_and(|metadata| metadata.len() == bytes)))
+        .await?
+    {
         return Ok(CallOutcome::default());
     }
     let mut warnings = Vec::new();
@@ -236,19 +247,19 @@ async fn fetch(
         let fetched = async {
             let mut stream = connect::<ImageCopy>(env.link.get(), *node, address, &image).await?;
             let first = hear(&mut stream).await??;
-            let place = files.clone();
+            let new_files = files.clone();
             let name = part.clone();
             let file = on_thread(env, move || {
-                place.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
+                new_files.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
             });
             let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
             let source = Source::Stream(&mut stream, Some(first));
             carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME).into())
                 .await?;
-            let place = files.clone();
+            let files = files.clone();
             let name = part.clone();
             let content = content.clone();
-            on_thread(env, move || place.keep(&name, Some(&content))).await
+            on_thread(env, move || files.keep(&name, Some(&content))).await
         };
         let Err(error) = fetched.await else {
             return Ok(CallOutcome { warnings, ..CallOutcome::default() });
@@ -258,10 +269,9 @@ async fn fetch(
         }
         warnings.push(format!("No image from {address}: {}", ErrorChain(&*error)));
     }
-    warnings.extend(
-        from.is_empty()
-            .then(|| "this node has lost its copy, and no online node has another".into()),
-    );
+    if from.is_empty() {
+        warnings.push("this node has lost its copy, and no online node has another".into());
+    }
     Err(warnings.join("; ").into())
 }
 
@@ -287,7 +297,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             })
         }
         ImageAction::Prefetch { url, instance, size_max } => {
-            prefetch(env, (image, url), *instance, *size_max).await?;
+            prefetch(env, image, url, *instance, *size_max).await?;
             Ok(CallOutcome::default())
         }
         ImageAction::Store { source } => {
@@ -297,7 +307,7 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
             first_copy(env, files.clone(), capture(env, files, disk)).await
         }
         ImageAction::Fetch { content, from, instance } => {
-            fetch(env, (image, content), from, *instance).await
+            fetch(env, image, content, from, *instance).await
         }
         ImageAction::Write { disk } => {
             let storage = env.storage.get(disk.template())?;
@@ -333,18 +343,18 @@ impl CallHandler for NodeImage {
                 storage_of(env, disk, attempted)?;
                 refuse_in_use(env, disk, attempted).await?;
             }
-            let done = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                done = perform(env, self) => done,
-                Err(full) = watch_space(env, self.image), if takes_space => Err(full),
+                result = perform(env, self) => result,
+                Err(error) = watch_space(env, self.image), if takes_space => Err(error),
             };
             // A partial copy must not keep the file system full.
-            if let (Err(_), ImageAction::Fetch { instance, .. }) = (&done, &self.action) {
+            if let (Err(_), ImageAction::Fetch { instance, .. }) = (&result, &self.action) {
                 let part = ImageFiles::of(&env.state_dir, self.image).path(&instance.to_string());
                 let removed = on_thread(env, move || durable::remove(&part)).await;
                 removed.map_err(|error| failed(&error, attempted))?;
             }
-            done.map_err(|error| failed(&error, attempted))
+            result.map_err(|error| failed(&error, attempted))
         }
         .boxed()
     }

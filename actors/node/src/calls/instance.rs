@@ -58,10 +58,10 @@ pub(super) async fn attach(
 
 /// Attaches the disks of a guest, all or none.
 pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<Device>, Fault> {
-    let mut sources = Vec::with_capacity(spec.disks.len());
+    let mut devices = Vec::with_capacity(spec.disks.len());
     for (n_attached, disk) in spec.disks.iter().enumerate() {
         match attach(env, disk, Some(&spec.name)).await {
-            Ok(source) => sources.push(source),
+            Ok(device) => devices.push(device),
             Err(error) => {
                 let _logged = detach_all(env, &spec.disks[..n_attached]).await;
                 let attempted = format!("attach disk {} of instance {}", disk.index, spec.name);
@@ -73,7 +73,7 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
             }
         }
     }
-    Ok(sources)
+    Ok(devices)
 }
 
 /// Fails if a disk is mounted on the node, which the kernel shows by refusing an exclusive open. A
@@ -138,9 +138,9 @@ impl CallHandler for InstanceStart {
             match started {
                 Ok(mut started) => {
                     started.notes.extend(spec.balloon.map(|memory| {
-                        let most = spec.memory;
+                        let max = spec.memory;
                         format!(
-                            "it gets {memory} instead of {most}: the node has no more free memory"
+                            "it gets {memory} instead of {max}: the node has no more free memory"
                         )
                     }));
                     let mut warnings = crate::metadata::offer(env, spec).await;
@@ -205,8 +205,8 @@ impl CallHandler for InstanceStop {
                     return Ok(CallOutcome::with_notes(vec![note]));
                 }
             }
-            let patience = env.stops.patience(self.instance, self.timeout.into());
-            let stopped = hypervisor.stop(self.instance, patience).await;
+            let deadline = env.stops.patience(self.instance, self.timeout.into());
+            let stopped = hypervisor.stop(self.instance, deadline).await;
             env.resources_changed.notify_one();
             if stopped.is_ok() {
                 // A lost job may have left NBD exports behind.

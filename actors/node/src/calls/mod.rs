@@ -16,14 +16,16 @@ mod node;
 mod os_script;
 mod queue;
 
-pub(crate) use backup::look as look_at_repository;
-pub(crate) use disk::grow::room as disk_room;
+pub(crate) use backup::look as query_repository;
+pub(crate) use disk::grow::room as disk_capacity;
 pub(crate) use disk::mirror::state as mirror_state;
 pub(crate) use disk::storage::{providers, units as storage_units, volumes};
 pub(crate) use disk::transfer::{DiskPart, send_part};
-pub(crate) use exports::cross_cluster::{Wanted, look as look_abroad, serve as serve_abroad};
+pub(crate) use exports::cross_cluster::{
+    Wanted, look as query_cross_cluster_offer, serve as serve_cross_cluster,
+};
 pub(crate) use exports::dump::serve as serve_dump;
-pub(crate) use exports::look as look_at_exports;
+pub(crate) use exports::look as query_exports;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};

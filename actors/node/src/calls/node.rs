@@ -57,8 +57,8 @@ impl CallHandler for NodeLeave {
 impl CallHandler for NodeTrust {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let believed = env.membership.trust(&self.bundle).await;
-            believed.map_err(|fault| fault.within("store the cluster's authorities"))?;
+            let stored = env.membership.trust(&self.bundle).await;
+            stored.map_err(|fault| fault.within("store the cluster's authorities"))?;
             Ok(CallOutcome::default())
         }
         .boxed()

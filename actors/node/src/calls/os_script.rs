@@ -70,15 +70,15 @@ pub(super) async fn run_on_disks(
     env: &NodeEnv,
     pipe: Option<Pipe>,
 ) -> Result<CallOutcome, Fault> {
-    let all = definitions(env).await?;
-    let definition = usable(&all, &call.os)
+    let available = definitions(env).await?;
+    let definition = usable(&available, &call.os)
         .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
-    let ran = match attach(call, env, &attempt(call)).await {
-        Ok(paths) => run(call, env, definition, (&paths, pipe)).await,
+    let result = match attach(call, env, &attempt(call)).await {
+        Ok(paths) => run(call, env, definition, &paths, pipe).await,
         Err(fault) => Err(fault),
     };
     let warnings = release(call, env).await;
-    ran.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
+    result.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
 }
 
 impl CallHandler for InstanceRunOsScript {
@@ -161,14 +161,15 @@ pub(super) fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
 pub(super) fn variables(
     call: &InstanceRunOsScript,
     definition: &OsDefinition,
-    (paths, pipe): (&[PathBuf], Option<&Pipe>),
+    paths: &[PathBuf],
+    pipe: Option<&Pipe>,
 ) -> BTreeMap<String, String> {
     let variant = match (split_variant(&call.os).1, definition.variants.first()) {
         (_, None) => "",
         ("", Some(first)) => first,
         (variant, _) => variant,
     };
-    let own = [
+    let standard = [
         ("PATH", "/sbin:/bin:/usr/sbin:/usr/bin"),
         ("OS_API_VERSION", &definition.api_version().to_string()),
         ("OS_NAME", &definition.name),
@@ -176,28 +177,28 @@ pub(super) fn variables(
         ("DEBUG_LEVEL", "0"),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let mut all = call.env.clone();
+    let mut variables = call.env.clone();
     let hidden = hidden(call);
-    all.extend(own);
+    variables.extend(standard);
     for (index, path) in paths.iter().enumerate() {
         let path = path.display().to_string();
         if let Some(pipe) = pipe.filter(|pipe| pipe.disk == call.disks[index].uuid) {
             let verb = call.script.as_str().to_uppercase();
             let end = format!("/proc/{}/fd/{}", std::process::id(), pipe.end.as_raw_fd());
-            let own = [
+            let pipe_variables = [
                 ("DEVICE", path.clone()),
                 ("DISK_PATH", path.clone()),
                 ("INDEX", index.to_string()),
                 ("PIPE", end),
             ];
-            all.extend(own.map(|(name, value)| (format!("{verb}_{name}"), value)));
+            variables.extend(pipe_variables.map(|(name, value)| (format!("{verb}_{name}"), value)));
         }
-        all.insert(format!("DISK_{index}_PATH"), path);
+        variables.insert(format!("DISK_{index}_PATH"), path);
     }
     for name in hidden.names() {
-        all.insert(variable_of(name), hidden.reveal(name).unwrap_or_default().to_owned());
+        variables.insert(variable_of(name), hidden.reveal(name).unwrap_or_default().to_owned());
     }
-    all
+    variables
 }
 
 /// Wraps the script in two shells. The outer shell is killed when the daemon dies or the call is
@@ -216,12 +217,13 @@ async fn run(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
     definition: &OsDefinition,
-    (paths, pipe): (&[PathBuf], Option<Pipe>),
+    paths: &[PathBuf],
+    pipe: Option<Pipe>,
 ) -> Result<(), Fault> {
     let log = log_of(call, env);
     let mut n_shown = 0;
     env.on_path(USE_LOG, &log, make_room).await?;
-    let variables = variables(call, definition, (paths, pipe.as_ref()));
+    let variables = variables(call, definition, paths, pipe.as_ref());
     let command = command(call, definition, &log).only_env(variables);
     let code = match call.script {
         OsScript::Verify => FaultCode::WrongInput,
@@ -229,7 +231,7 @@ async fn run(
     };
     let failure = tokio::select! {
         biased;
-        ran = env.scripts.run(command) => ran.err().map(|error| (code, how_it_failed(&error))),
+        exit = env.scripts.run(command) => exit.err().map(|error| (code, how_it_failed(&error))),
         killed = watch(call, env, paths, &mut n_shown) => Some(killed),
     };
     if failure.is_some() {
@@ -266,7 +268,8 @@ async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, V
 async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u64, is_over: bool) {
     let (start, mut bytes) = output(call, env, *n_shown).await;
     if !is_over {
-        bytes.truncate(bytes.iter().rposition(|it| b"\n\r".contains(it)).map_or(0, |it| it + 1));
+        let last_newline = bytes.iter().rposition(|byte| b"\n\r".contains(byte));
+        bytes.truncate(last_newline.map_or(0, |position| position + 1));
     }
     *n_shown = start + bytes.len() as u64;
     for line in lines(&String::from_utf8_lossy(&bytes)) {
@@ -294,34 +297,34 @@ async fn watch(
     n_shown: &mut u64,
 ) -> (FaultCode, String) {
     let log = &log_of(call, env);
-    let mut before = None;
-    let mut patience = env.stops.patience(call.instance, TIME_MAX);
+    let mut previous = None;
+    let mut deadline = env.stops.patience(call.instance, TIME_MAX);
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
-        if matches!(patience.left(), gantry_hv::Left::GivenUp) {
+        if matches!(deadline.left(), gantry_hv::Left::GivenUp) {
             return (FaultCode::Canceled, "was killed".to_owned());
         }
         let disks = disks.to_vec();
-        let look = move |log: &Path| {
-            Ok((log.metadata()?.len(), disks.iter().map(|it| writes(it)).collect::<Vec<_>>()))
+        let poll = move |log: &Path| {
+            Ok((log.metadata()?.len(), disks.iter().map(|disk| writes(disk)).collect::<Vec<_>>()))
         };
-        let now = env.on_path(USE_LOG, log, look).await.ok();
-        if now.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
-            let why = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
-            return (FaultCode::EnvironmentError, why);
+        let current = env.on_path(USE_LOG, log, poll).await.ok();
+        if current.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
+            let reason = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
+            return (FaultCode::EnvironmentError, reason);
         }
-        if now != before {
+        if current != previous {
             stall::made();
             show_output(call, env, n_shown, false).await;
         }
-        before = now;
+        previous = current;
     }
 }
 
 /// Truncates the log, because a script can print far past the limit between two checks.
 fn cut_to_limit(log: &Path) -> io::Result<()> {
     match log.metadata() {
-        Ok(about) if about.len() > LOG_BYTES_MAX => {
+        Ok(metadata) if metadata.len() > LOG_BYTES_MAX => {
             std::fs::File::options().write(true).open(log)?.set_len(LOG_BYTES_MAX)
         }
         _ => Ok(()),
@@ -330,11 +333,12 @@ fn cut_to_limit(log: &Path) -> io::Result<()> {
 
 /// Returns a value that changes whenever the file or block device is written.
 fn writes(disk: &Path) -> Option<String> {
-    let about = disk.metadata().ok()?;
-    if about.is_file() {
-        return Some(format!("{}.{}", about.mtime(), about.mtime_nsec()));
+    let metadata = disk.metadata().ok()?;
+    if metadata.is_file() {
+        return Some(format!("{}.{}", metadata.mtime(), metadata.mtime_nsec()));
     }
-    let [major, minor] = [nix::sys::stat::major, nix::sys::stat::minor].map(|it| it(about.rdev()));
+    let major = nix::sys::stat::major(metadata.rdev());
+    let minor = nix::sys::stat::minor(metadata.rdev());
     let counters = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
     // Only the sectors written count, because udev, LVM and others also read the device.
     counters.split_whitespace().nth(6).map(str::to_owned)
@@ -344,10 +348,11 @@ fn writes(disk: &Path) -> Option<String> {
 fn make_room(log: &Path) -> io::Result<()> {
     let dir = log.parent().unwrap_or(log);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let dated = |it: std::fs::DirEntry| Some((it.metadata().ok()?.modified().ok()?, it.path()));
-    let mut all: Vec<_> = std::fs::read_dir(dir)?.flatten().filter_map(dated).collect();
-    all.sort();
-    let old = all.iter().rev().skip(LOGS_KEPT - 1).map(|(_, path)| path.as_path());
+    let with_mtime =
+        |entry: std::fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
+    let mut logs: Vec<_> = std::fs::read_dir(dir)?.flatten().filter_map(with_mtime).collect();
+    logs.sort();
+    let old = logs.iter().rev().skip(LOGS_KEPT - 1).map(|(_, path)| path.as_path());
     old.chain([log]).try_for_each(gantry_host::fs::durable::remove)
 }
 
@@ -367,6 +372,6 @@ fn lines(output: &str) -> Vec<String> {
 }
 
 pub(super) fn last_lines(output: &str) -> Vec<String> {
-    let mut all = lines(output);
-    all.split_off(all.len().saturating_sub(TAIL_LINES))
+    let mut all_lines = lines(output);
+    all_lines.split_off(all_lines.len().saturating_sub(TAIL_LINES))
 }

@@ -51,8 +51,8 @@ impl CallCallQueue {
         if self.held || self.at_work.len() >= self.at_once_max {
             return None;
         }
-        let is_free = |waiting: &Waiting| !self.at_work.contains(&waiting.message.step);
-        let next_idx = self.waiting.iter().position(is_free)?;
+        let can_start = |waiting: &Waiting| !self.at_work.contains(&waiting.message.step);
+        let next_idx = self.waiting.iter().position(can_start)?;
         let next = self.waiting.remove(next_idx);
         if self.waiting.is_empty() {
             self.waiting = VecDeque::new();
@@ -138,11 +138,11 @@ pub(crate) fn take_call<A: CallActor>(
 /// Stops starting calls. Returns `false`, and changes nothing, if a call is running, the queue is
 /// already paused, or the node is shutting down.
 pub(crate) fn hold_calls<A: CallActor>(actor: &mut A) -> bool {
-    let is_free = !actor.env().is_closing();
+    let is_open = !actor.env().is_closing();
     let queue = actor.queue();
-    let is_free = is_free && queue.at_work.is_empty() && !queue.held;
-    queue.held |= is_free;
-    is_free
+    let can_pause = is_open && queue.at_work.is_empty() && !queue.held;
+    queue.held |= can_pause;
+    can_pause
 }
 
 /// Starts calls again, including those that have been waiting.
@@ -169,16 +169,16 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
         let call = message.call.wire_name();
         // The span identifies the call in all log lines, down to those of the guest's monitor.
         let span = tracing::info_span!("node_call", trace = trace.map(display), %step, call);
-        let told_in = span.clone();
+        let answer_span = span.clone();
         let work = async move {
-            let at_work = env.call_at_work();
+            let guard = env.call_at_work();
             let ended = perform(&env, &message).await;
-            (message, ended, at_work)
+            (message, ended, guard)
         };
-        ctx.spawn_then(work.instrument(span), move |actor, (message, ended, at_work), ctx| {
+        ctx.spawn_then(work.instrument(span), move |actor, (message, ended, guard), ctx| {
             actor.queue().leaves(&message.step);
-            told_in.in_scope(|| answer(actor, &message, ended, reply, ctx));
-            drop(at_work);
+            answer_span.in_scope(|| answer(actor, &message, ended, reply, ctx));
+            drop(guard);
             if actor.queue().at_work.is_empty() {
                 actor.is_free(ctx);
             }
@@ -204,8 +204,8 @@ fn answer<A: CallActor>(
             reply.send(answer);
         }
         Ended::Unsettled(fault) => {
-            let why = fault.one_line();
-            tracing::error!(why, "the outcome of a node call is unknown");
+            let reason = fault.one_line();
+            tracing::error!(reason, "the outcome of a node call is unknown");
             actor.call_ended(message, None, ctx);
         }
     }

@@ -112,9 +112,9 @@ impl Console {
     }
 
     /// Reads the output from `offset` on. Returns an empty chunk if there is none by `deadline`.
-    pub(crate) async fn read(&self, offset: u64, until: Instant) -> ConsoleChunk {
+    pub(crate) async fn read(&self, offset: u64, deadline: Instant) -> ConsoleChunk {
         let mut changed = self.changed.subscribe();
-        let look = async {
+        let next_chunk = async {
             loop {
                 // Mark as seen before reading, so that a change in between is not missed.
                 changed.borrow_and_update();
@@ -126,12 +126,12 @@ impl Console {
                 }
             }
         };
-        let late = |_| ConsoleChunk { offset, bytes: Vec::new(), closed: false };
-        tokio::time::timeout_at(until, look).await.unwrap_or_else(late)
+        let empty_chunk = |_| ConsoleChunk { offset, bytes: Vec::new(), closed: false };
+        tokio::time::timeout_at(deadline, next_chunk).await.unwrap_or_else(empty_chunk)
     }
 
     /// Writes to the guest, and returns when the guest's console has accepted the input.
-    pub(crate) async fn write(&self, bytes: Vec<u8>, until: Instant) -> Result<(), Fault> {
+    pub(crate) async fn write(&self, bytes: Vec<u8>, deadline: Instant) -> Result<(), Fault> {
         if self.with(|output| output.closed) {
             return Err(Fault::new(FaultCode::WrongState, "the instance is not running"));
         }
@@ -140,7 +140,7 @@ impl Console {
             self.input.send(Box::new(Input { bytes, written })).await.ok()?;
             done.await.ok()
         };
-        match tokio::time::timeout_at(until, write).await {
+        match tokio::time::timeout_at(deadline, write).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(Fault::new(FaultCode::WrongState, "the console was closed meanwhile")),
             Err(_) => Err(Fault::new(
@@ -158,16 +158,16 @@ impl Console {
         instance: InstanceUuid,
         mut gone: watch::Receiver<bool>,
     ) {
-        let carry = async {
+        let forward = async {
             let mut input = self.input_end.lock().await;
             if self.with(|output| output.ring.end() > 0) {
                 self.push(SEPARATOR);
             }
-            let mut wait = REOPEN_FIRST;
+            let mut delay = REOPEN_FIRST;
             loop {
                 match open(&*hypervisor, instance).await {
                     Opened::Stream(stream) => {
-                        wait = REOPEN_FIRST;
+                        delay = REOPEN_FIRST;
                         self.carry(stream, &mut input, instance).await;
                     }
                     // Dropping the input notifies its sender.
@@ -175,14 +175,14 @@ impl Console {
                     Opened::NotNow => {}
                 }
                 refuse_waiting(&mut input);
-                tokio::time::sleep(wait).await;
-                wait = (wait * 2).min(REOPEN_MAX);
+                tokio::time::sleep(delay).await;
+                delay = (delay * 2).min(REOPEN_MAX);
             }
         };
         tokio::select! {
             biased;
             _ = gone.wait_for(|gone| *gone) => {}
-            () = carry => {}
+            () = forward => {}
         }
     }
 
@@ -193,12 +193,12 @@ impl Console {
         instance: InstanceUuid,
     ) {
         let (reader, writer) = tokio::io::split(stream);
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
-            ended = self.carry_output(reader) => ended,
-            ended = carry_input(writer, input) => ended,
+            result = self.carry_output(reader) => result,
+            result = carry_input(writer, input) => result,
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::debug!(%instance, %error, "a console stream broke");
         }
     }
@@ -207,7 +207,7 @@ impl Console {
         &self,
         mut reader: ReadHalf<Box<dyn ConsoleStream>>,
     ) -> std::io::Result<()> {
-        while read_quietly(&mut reader, |piece| self.push(piece)).await? {}
+        while read_quietly(&mut reader, |bytes| self.push(bytes)).await? {}
         Ok(())
     }
 
@@ -233,8 +233,8 @@ fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Op
             Err(HvError::NotRunning { .. }) => Opened::NotNow,
             Err(HvError::NoConsole { .. } | HvError::Unsupported { .. }) => Opened::HasNone,
             Err(error) => {
-                let why = guest_fault(&error, "open the console").one_line();
-                tracing::warn!(%instance, why, "could not read a console");
+                let reason = guest_fault(&error, "open the console").one_line();
+                tracing::warn!(%instance, reason, "could not read a console");
                 Opened::NotNow
             }
         }
@@ -251,7 +251,7 @@ async fn carry_input(
         writer.write_all(&bytes).await?;
         writer.flush().await?;
         // The sender may have timed out.
-        let _unwanted = written.send(());
+        let _sender_is_gone = written.send(());
     }
     Ok(())
 }

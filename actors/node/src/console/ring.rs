@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was() {
+    fn a_reader_continues_from_its_offset() {
         let mut ring = ConsoleRing::new();
         assert_eq!(text(&ring, 0), None);
         ring.push(b"hello ");
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_of_a_former_daemon_starts_over() {
+    fn an_offset_from_an_earlier_daemon_starts_over() {
         let mut ring = ConsoleRing::new();
         assert_eq!(text(&ring, 900), Some((0, String::new())));
         ring.push(b"again");

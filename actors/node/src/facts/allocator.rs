@@ -41,8 +41,8 @@ pub(super) async fn ask(
 /// `UnknownEntity` if there is no such iallocator.
 pub(super) async fn find(env: &NodeEnv, name: &str, attempted: &str) -> Result<PathBuf, Fault> {
     let scripts = Arc::clone(&env.scripts);
-    let wanted = name.to_owned();
-    let found = env.quick("look for an iallocator", move || scripts.allocator(&wanted)).await;
+    let program = name.to_owned();
+    let found = env.quick("look for an iallocator", move || scripts.allocator(&program)).await;
     found.map_err(|error| pool_fault(&error, attempted))?.ok_or_else(|| {
         let text = format!("iallocator module '{name}' not found in the search path");
         Fault::new(FaultCode::UnknownEntity, text)

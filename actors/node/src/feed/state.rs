@@ -220,17 +220,17 @@ impl FeedState {
         // Replace an unsent measurement. Without a master, measurements would fill the queue.
         let first = self.next - self.queue.len() as u64;
         let n_sent = self.sent_below.saturating_sub(first) as usize;
-        let unseen = self.queue.iter_mut().skip(n_sent);
-        let former = unseen.rev().find(|event| matches!(event, ReportEvent::Info(_)));
-        match former {
+        let unsent = self.queue.iter_mut().skip(n_sent);
+        let previous = unsent.rev().find(|event| matches!(event, ReportEvent::Info(_)));
+        match previous {
             Some(event) => *event = ReportEvent::Info(info),
             None => self.enqueue(ReportEvent::Info(info)),
         }
     }
 
     fn seen(&mut self, report: GuestReport) {
-        let former = self.guests.insert(report.instance, Arc::new(report.clone()));
-        if former.as_deref() != Some(&report) {
+        let previous = self.guests.insert(report.instance, Arc::new(report.clone()));
+        if previous.as_deref() != Some(&report) {
             self.enqueue(ReportEvent::Guest(report));
         }
     }
@@ -260,14 +260,14 @@ impl FeedState {
             unreadable.into_iter().map(|guest| (guest.instance, guest)).collect();
         self.full_wanted |= self.unreadable != unreadable;
         self.unreadable = unreadable;
-        let now = by_instance(guests);
+        let current = by_instance(guests);
         let is_gone =
-            |key: &&InstanceUuid| !now.contains_key(key) && !self.unreadable.contains_key(key);
+            |key: &&InstanceUuid| !current.contains_key(key) && !self.unreadable.contains_key(key);
         let gone: Vec<_> = self.guests.keys().filter(is_gone).copied().collect();
         for instance in gone {
             self.gone(instance, None);
         }
-        for report in now.into_values() {
+        for report in current.into_values() {
             self.seen(Arc::unwrap_or_clone(report));
         }
     }

@@ -72,7 +72,7 @@ fn next(attempt: u64, next: u64) -> FeedEvent {
 }
 
 /// A feed whose first full report was acknowledged.
-fn confirmed() -> FeedState {
+fn acknowledged_feed() -> FeedState {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Reconnected);
     let (attempt, ..) = sent(&effects);
@@ -97,8 +97,8 @@ fn the_first_report_is_full_and_has_number_zero() {
 }
 
 #[test]
-fn one_report_is_out_at_a_time_and_the_rest_follows_in_one() {
-    let mut feed = confirmed();
+fn one_report_is_in_flight_at_a_time_and_later_events_are_batched() {
+    let mut feed = acknowledged_feed();
     let first = feed.step(FeedEvent::Guest(guest(2, 1)));
     assert_eq!(sent(&first), (2, 1, &[ReportEvent::Guest(guest(2, 1))][..]));
     assert!(feed.step(FeedEvent::Gone(instance(1), None)).is_empty());
@@ -109,29 +109,29 @@ fn one_report_is_out_at_a_time_and_the_rest_follows_in_one() {
 }
 
 #[test]
-fn what_is_known_is_not_said_again() {
-    let mut feed = confirmed();
+fn unchanged_state_is_not_reported_again() {
+    let mut feed = acknowledged_feed();
     assert!(feed.step(FeedEvent::Guest(guest(1, 1))).is_empty());
     assert!(feed.step(FeedEvent::Gone(instance(9), None)).is_empty());
     assert!(feed.step(listed(vec![guest(1, 1)], vec![])).is_empty());
 }
 
 #[test]
-fn a_list_becomes_the_difference() {
-    let mut feed = confirmed();
+fn a_listing_is_reported_as_a_difference() {
+    let mut feed = acknowledged_feed();
     let effects = feed.step(listed(vec![guest(2, 1)], vec![]));
     let events = [gone(1), ReportEvent::Guest(guest(2, 1))];
     assert_eq!(sent(&effects).2, events);
 }
 
 #[test]
-fn a_guest_that_cannot_be_found_out_stays_and_is_named_in_a_full_report_once() {
+fn an_unreadable_guest_is_kept_and_named_in_one_full_report() {
     let full = |unreadable: Vec<UnreadableGuest>| ReportEvent::Full {
         info: info(1),
         guests: vec![guest(1, 1)],
         unreadable,
     };
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     let effects = feed.step(listed(vec![], vec![unreadable(1)]));
     assert_eq!(sent(&effects), (2, 1, &[full(vec![unreadable(1)])][..]));
     assert!(feed.step(next(2, 2)).is_empty());
@@ -143,7 +143,7 @@ fn a_guest_that_cannot_be_found_out_stays_and_is_named_in_a_full_report_once() {
 
 #[test]
 fn a_failed_report_is_sent_again_unchanged_after_a_growing_wait() {
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     let mut effects = feed.step(FeedEvent::Guest(guest(2, 1)));
     let mut last = Duration::ZERO;
     for _ in 0..10 {
@@ -160,7 +160,7 @@ fn a_failed_report_is_sent_again_unchanged_after_a_growing_wait() {
 
 #[test]
 fn answers_to_older_attempts_and_old_timers_are_ignored() {
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     assert!(feed.step(next(1, 2)).is_empty());
     assert!(feed.step(FeedEvent::Failed { attempt: 1 }).is_empty());
@@ -173,8 +173,8 @@ fn answers_to_older_attempts_and_old_timers_are_ignored() {
 }
 
 #[test]
-fn a_leader_without_a_picture_gets_a_full_one() {
-    let mut feed = confirmed();
+fn a_leader_without_observed_state_gets_a_full_report() {
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Answered { attempt: 2, ack: ReportAck::Full });
     let guests = vec![guest(1, 1), guest(2, 1)];
@@ -183,9 +183,9 @@ fn a_leader_without_a_picture_gets_a_full_one() {
 }
 
 #[test]
-fn a_leader_that_wants_what_is_forgotten_or_never_was_gets_a_full_one() {
+fn a_leader_that_asks_for_dropped_or_unsent_events_gets_a_full_report() {
     for wanted in [0, 3] {
-        let mut feed = confirmed();
+        let mut feed = acknowledged_feed();
         feed.step(FeedEvent::Guest(guest(2, 1)));
         let effects = feed.step(next(2, wanted));
         assert!(matches!(sent(&effects).2, [ReportEvent::Full { .. }]), "{wanted}");
@@ -193,8 +193,8 @@ fn a_leader_that_wants_what_is_forgotten_or_never_was_gets_a_full_one() {
 }
 
 #[test]
-fn a_leader_that_takes_nothing_is_not_flooded() {
-    let mut feed = confirmed();
+fn a_leader_that_accepts_nothing_is_not_flooded() {
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     assert_eq!(waits(&feed.step(next(2, 1))).1, BACKOFF_FIRST);
     let mut feed = FeedState::new(info(1), vec![], vec![], 0);
@@ -204,8 +204,8 @@ fn a_leader_that_takes_nothing_is_not_flooded() {
 }
 
 #[test]
-fn a_node_that_is_no_member_is_silent_for_a_while() {
-    let mut feed = confirmed();
+fn a_node_that_is_not_a_member_waits_before_retrying() {
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Answered { attempt: 2, ack: ReportAck::NotAMember });
     let (timer, after) = waits(&effects);
@@ -217,7 +217,7 @@ fn a_node_that_is_no_member_is_silent_for_a_while() {
 
 #[test]
 fn a_reconnect_ends_a_wait_with_a_full_report() {
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
     let (timer, _) = waits(&effects);
@@ -228,7 +228,7 @@ fn a_reconnect_ends_a_wait_with_a_full_report() {
 
 #[test]
 fn measurements_without_a_leader_do_not_pile_up() {
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     let effects = feed.step(FeedEvent::Failed { attempt: 2 });
     let (timer, _) = waits(&effects);
@@ -241,8 +241,8 @@ fn measurements_without_a_leader_do_not_pile_up() {
 }
 
 #[test]
-fn what_was_sent_once_never_changes_under_its_number() {
-    let mut feed = confirmed();
+fn a_sent_event_never_changes_under_its_number() {
+    let mut feed = acknowledged_feed();
     let effects = feed.step(FeedEvent::Info(info(5)));
     assert_eq!(sent(&effects), (2, 1, &[ReportEvent::Info(info(5))][..]));
     assert!(feed.step(FeedEvent::Info(info(6))).is_empty());
@@ -255,7 +255,7 @@ fn what_was_sent_once_never_changes_under_its_number() {
 
 #[test]
 fn an_overflow_becomes_a_full_report() {
-    let mut feed = confirmed();
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     for epoch in 0..QUEUE_EVENTS_MAX as u64 + 5 {
         assert!(feed.step(FeedEvent::Guest(guest(3, epoch))).is_empty());
@@ -265,8 +265,8 @@ fn an_overflow_becomes_a_full_report() {
 }
 
 #[test]
-fn a_storm_goes_out_in_batches() {
-    let mut feed = confirmed();
+fn a_burst_is_sent_in_batches() {
+    let mut feed = acknowledged_feed();
     feed.step(FeedEvent::Guest(guest(2, 1)));
     for epoch in 0..BATCH_EVENTS_MAX as u64 + 5 {
         feed.step(FeedEvent::Guest(guest(3, epoch)));
@@ -280,26 +280,27 @@ fn a_storm_goes_out_in_batches() {
 /// A model of the cluster actor. It applies events in order, once each, and asks for missing ones.
 #[derive(Debug, Default)]
 struct Leader {
-    picture: Option<(NodeInfo, BTreeMap<InstanceUuid, GuestReport>)>,
+    observed: Option<(NodeInfo, BTreeMap<InstanceUuid, GuestReport>)>,
     unreadable: Vec<UnreadableGuest>,
     next: u64,
 }
 
 impl Leader {
-    fn take(&mut self, first: u64, events: &[ReportEvent]) -> ReportAck {
+    fn receive(&mut self, first: u64, events: &[ReportEvent]) -> ReportAck {
         for (number, event) in (first..).zip(events) {
-            if self.picture.is_some() && number < self.next {
+            if self.observed.is_some() && number < self.next {
                 continue;
             }
-            match (event, &mut self.picture) {
+            match (event, &mut self.observed) {
                 (ReportEvent::Full { info, guests, unreadable }, _) => {
                     self.unreadable = unreadable.clone();
-                    let guests = guests.iter().map(|g| (g.instance, g.clone())).collect();
-                    self.picture = Some((info.clone(), guests));
+                    let guests =
+                        guests.iter().map(|guest| (guest.instance, guest.clone())).collect();
+                    self.observed = Some((info.clone(), guests));
                 }
                 (_, None) => return ReportAck::Full,
                 (_, Some(_)) if number > self.next => break,
-                (ReportEvent::Info(now), Some((info, _))) => *info = now.clone(),
+                (ReportEvent::Info(measured), Some((info, _))) => *info = measured.clone(),
                 (ReportEvent::Guest(report), Some((_, guests))) => {
                     guests.insert(report.instance, report.clone());
                 }
@@ -315,7 +316,7 @@ impl Leader {
 
 /// An event of the node, the network or the leader.
 #[derive(Clone, Debug)]
-enum Happening {
+enum SimEvent {
     Feed(FeedEvent),
     /// The n-th report in flight arrives.
     Deliver(usize),
@@ -324,7 +325,7 @@ enum Happening {
     /// The n-th answer in flight arrives.
     Answer(usize),
     /// The current attempt times out. Messages in flight may still arrive.
-    GiveUp,
+    Timeout,
     /// The current timer fires.
     Wake,
     /// A new leader takes over, without observed state.
@@ -333,33 +334,34 @@ enum Happening {
     Restart,
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn sim_event_strategy() -> impl Strategy<Value = SimEvent> {
     prop_oneof![
-        (0_u64..5).prop_map(|free| Happening::Feed(FeedEvent::Info(info(free)))),
+        (0_u64..5).prop_map(|free| SimEvent::Feed(FeedEvent::Info(info(free)))),
         (0_u8..4, 0_u64..3)
-            .prop_map(|(n, epoch)| Happening::Feed(FeedEvent::Guest(guest(n, epoch)))),
+            .prop_map(|(n, epoch)| SimEvent::Feed(FeedEvent::Guest(guest(n, epoch)))),
         (0_u8..4).prop_map(|n| {
             let ended = GuestReport { state: GuestState::Shutdown, ..guest(n, 1) };
-            Happening::Feed(FeedEvent::Guest(ended))
+            SimEvent::Feed(FeedEvent::Guest(ended))
         }),
-        (0_u8..4).prop_map(|n| Happening::Feed(FeedEvent::Gone(instance(n), None))),
+        (0_u8..4).prop_map(|n| SimEvent::Feed(FeedEvent::Gone(instance(n), None))),
         proptest::collection::btree_set(0_u8..4, 0..4).prop_map(|set| {
             // Guests 0 and 1 are readable, 2 is not, and 3 is unreadable but has a known state.
             let guests = set.iter().filter(|n| **n != 2).map(|n| guest(*n, 0)).collect();
-            let hidden = set.iter().filter(|n| **n > 1).map(|n| unreadable(*n)).collect();
-            Happening::Feed(listed(guests, hidden))
+            let unreadable_guests =
+                set.iter().filter(|n| **n > 1).map(|n| unreadable(*n)).collect();
+            SimEvent::Feed(listed(guests, unreadable_guests))
         }),
-        (0_u8..4).prop_map(|n| Happening::Feed(FeedEvent::Unreadable(unreadable(n)))),
-        Just(Happening::Feed(FeedEvent::Reconnected)),
-        any::<usize>().prop_map(Happening::Deliver),
-        any::<usize>().prop_map(Happening::Deliver),
-        any::<usize>().prop_map(Happening::LoseReport),
-        any::<usize>().prop_map(Happening::Answer),
-        any::<usize>().prop_map(Happening::Answer),
-        Just(Happening::GiveUp),
-        Just(Happening::Wake),
-        Just(Happening::NewLeader),
-        Just(Happening::Restart),
+        (0_u8..4).prop_map(|n| SimEvent::Feed(FeedEvent::Unreadable(unreadable(n)))),
+        Just(SimEvent::Feed(FeedEvent::Reconnected)),
+        any::<usize>().prop_map(SimEvent::Deliver),
+        any::<usize>().prop_map(SimEvent::Deliver),
+        any::<usize>().prop_map(SimEvent::LoseReport),
+        any::<usize>().prop_map(SimEvent::Answer),
+        any::<usize>().prop_map(SimEvent::Answer),
+        Just(SimEvent::Timeout),
+        Just(SimEvent::Wake),
+        Just(SimEvent::NewLeader),
+        Just(SimEvent::Restart),
     ]
 }
 
@@ -404,30 +406,30 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Feed(event) => self.feed(event),
-            Happening::Deliver(n) if !self.reports.is_empty() => {
+    fn apply(&mut self, sim_event: SimEvent) {
+        match sim_event {
+            SimEvent::Feed(event) => self.feed(event),
+            SimEvent::Deliver(n) if !self.reports.is_empty() => {
                 let n = n % self.reports.len();
                 let (run, attempt, first, events) = self.reports.remove(n);
-                let ack = self.leader.take(first, &events);
+                let ack = self.leader.receive(first, &events);
                 if run == self.run {
                     self.answers.push((attempt, ack));
                 }
             }
-            Happening::LoseReport(n) if !self.reports.is_empty() => {
+            SimEvent::LoseReport(n) if !self.reports.is_empty() => {
                 let n = n % self.reports.len();
                 self.reports.remove(n);
             }
-            Happening::Answer(n) if !self.answers.is_empty() => {
+            SimEvent::Answer(n) if !self.answers.is_empty() => {
                 let n = n % self.answers.len();
                 let (attempt, ack) = self.answers.remove(n);
                 self.feed(FeedEvent::Answered { attempt, ack });
             }
-            Happening::GiveUp => self.feed(FeedEvent::Failed { attempt: self.attempt }),
-            Happening::Wake => self.feed(FeedEvent::Woke { timer: self.timer }),
-            Happening::NewLeader => self.leader = Leader::default(),
-            Happening::Restart => {
+            SimEvent::Timeout => self.feed(FeedEvent::Failed { attempt: self.attempt }),
+            SimEvent::Wake => self.feed(FeedEvent::Woke { timer: self.timer }),
+            SimEvent::NewLeader => self.leader = Leader::default(),
+            SimEvent::Restart => {
                 let guests = self.feed.guests().cloned().collect();
                 let unreadable = self.feed.unreadable().values().cloned().collect();
                 let info = self.feed.info().clone();
@@ -437,23 +439,23 @@ impl World {
                 self.answers.clear();
                 self.feed(FeedEvent::Reconnected);
             }
-            Happening::Deliver(_) | Happening::LoseReport(_) | Happening::Answer(_) => {}
+            SimEvent::Deliver(_) | SimEvent::LoseReport(_) | SimEvent::Answer(_) => {}
         }
     }
 
     /// Heals the network: within a bounded time, every message in flight arrives or times out.
-    fn settle(&mut self) {
+    fn heal(&mut self) {
         self.feed(FeedEvent::Info(info(42)));
         for _ in 0..100 {
             while !self.reports.is_empty() {
-                self.happen(Happening::Deliver(0));
+                self.apply(SimEvent::Deliver(0));
             }
             while !self.answers.is_empty() {
-                self.happen(Happening::Answer(0));
+                self.apply(SimEvent::Answer(0));
             }
             if self.reports.is_empty() {
-                self.happen(Happening::GiveUp);
-                self.happen(Happening::Wake);
+                self.apply(SimEvent::Timeout);
+                self.apply(SimEvent::Wake);
             }
         }
     }
@@ -461,17 +463,17 @@ impl World {
 
 proptest! {
     #[test]
-    fn the_leader_ends_with_the_true_picture(
-        happenings in proptest::collection::vec(happening(), 0..200),
+    fn the_leaders_observed_state_converges(
+        sim_events in proptest::collection::vec(sim_event_strategy(), 0..200),
     ) {
         let mut world = World::new();
-        for happening in happenings {
-            world.happen(happening);
+        for sim_event in sim_events {
+            world.apply(sim_event);
         }
-        world.settle();
+        world.heal();
         let guests: BTreeMap<_, _> =
-            world.feed.guests().map(|g| (g.instance, g.clone())).collect();
-        prop_assert_eq!(world.leader.picture, Some((info(42), guests)));
+            world.feed.guests().map(|guest| (guest.instance, guest.clone())).collect();
+        prop_assert_eq!(world.leader.observed, Some((info(42), guests)));
         let unreadable: Vec<_> = world.feed.unreadable().values().cloned().collect();
         prop_assert_eq!(world.leader.unreadable, unreadable);
     }

@@ -13,54 +13,54 @@ use gantry_wire::ErrorChain;
 
 use crate::env::NodeEnv;
 
-pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
-    let disks = Vec::from_iter(checkup.disks.iter().filter(|disk| disk.template().is_on_lvm()));
-    if own_group(checkup).is_none() && disks.is_empty() {
+pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+    let disks = Vec::from_iter(check.disks.iter().filter(|disk| disk.template().is_on_lvm()));
+    if own_group(check).is_none() && disks.is_empty() {
         return;
     }
-    match list(env, checkup, found).await {
-        Ok(volumes) => compare(env.name.as_str(), checkup, &volumes, found),
+    match list(env, check, findings).await {
+        Ok(volumes) => compare(env.name.as_str(), check, &volumes, findings),
         Err(error) => {
             let text = format!("the volumes cannot be listed: {}", ErrorChain(&error));
-            found.problems.push(Problem::new(Code::NodeLvm, text, "try `lvs` there".to_owned()));
+            findings.problems.push(Problem::new(Code::NodeLvm, text, "try `lvs` there".to_owned()));
             let unknown = DiskDefect::Unknown("LVM does not list the volumes".to_owned());
-            found.disks.extend(disks.iter().map(|disk| (disk.uuid, unknown.clone())));
+            findings.disks.extend(disks.iter().map(|disk| (disk.uuid, unknown.clone())));
         }
     }
 }
 
-fn own_group(checkup: &Checkup) -> Option<&str> {
-    checkup.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, it)| it.as_str())
+fn own_group(check: &Checkup) -> Option<&str> {
+    check.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, group)| group.as_str())
 }
 
 async fn list(
     env: &NodeEnv,
-    checkup: &Checkup,
-    found: &mut Examination,
+    check: &Checkup,
+    findings: &mut Examination,
 ) -> Result<Vec<VolumeReport>, StorageError> {
     let storage = env.storage.get(DiskTemplate::Plain)?;
     let groups = storage.capabilities().groups;
     let groups = groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))?;
-    if checkup.exclusive_storage {
+    if check.exclusive_storage {
         let devices = groups.devices().await?;
         let sizes = devices.iter().filter(|device| device.allocatable).map(|device| device.size);
-        found.device_sizes = sizes.clone().min().zip(sizes.max());
+        findings.device_sizes = sizes.clone().min().zip(sizes.max());
     }
-    let scanned = groups.scanned(guest_devices(checkup)).await?;
-    found.problems.extend(missing_filter(&scanned));
+    let scanned = groups.scanned(guest_devices(check)).await?;
+    findings.problems.extend(missing_filter(&scanned));
     groups.volumes().await
 }
 
 /// The paths of the guests' disks. One example path stands for all DRBD and one for all RBD
 /// devices.
-fn guest_devices(checkup: &Checkup) -> Vec<String> {
+fn guest_devices(check: &Checkup) -> Vec<String> {
     let path = |disk: &Volume| match &disk.location {
         DiskLocation::Drbd { .. } => Some("/dev/drbd0".to_owned()),
         DiskLocation::Rbd { .. } => Some("/dev/rbd0".to_owned()),
         DiskLocation::Blockdev { path } => Some(path.clone()),
         _ => None,
     };
-    checkup.disks.iter().filter_map(path).collect::<BTreeSet<_>>().into_iter().collect()
+    check.disks.iter().filter_map(path).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Warns if LVM scans guests' disks. Gantry's own commands filter them out, but udev activates any
@@ -76,28 +76,31 @@ fn missing_filter(scanned: &[String]) -> Option<Problem> {
     Some(Problem::new(Code::NodeLvm, text, fix).error_if(false))
 }
 
-fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {
-    let mut there = BTreeMap::new();
+fn compare(node: &str, check: &Checkup, volumes: &[VolumeReport], findings: &mut Examination) {
+    let mut sizes = BTreeMap::new();
     let mut broken = BTreeSet::new();
     for volume in volumes {
-        there.insert((volume.group.as_str(), volume.name.as_str()), volume.size);
-        broken.extend(volume.partial.then_some(&volume.group));
+        sizes.insert((volume.group.as_str(), volume.name.as_str()), volume.size);
+        if volume.partial {
+            broken.insert(&volume.group);
+        }
     }
     let mut ids = BTreeSet::new();
     let mut known = BTreeSet::new();
-    for disk in &checkup.disks {
+    for disk in &check.disks {
         let parts = disk.location.logical_volumes();
         let Some(data) = parts.first() else { continue };
-        let is_whole = parts.iter().all(|part| there.contains_key(part));
-        let size = there.get(data).copied().filter(|_| is_whole);
-        found.disks.extend(super::defect(disk, size).map(|defect| (disk.uuid, defect)));
+        let is_complete = parts.iter().all(|part| sizes.contains_key(part));
+        let size = sizes.get(data).copied().filter(|_| is_complete);
+        findings.disks.extend(super::defect(disk, size).map(|defect| (disk.uuid, defect)));
         ids.insert(disk.uuid.to_string());
         known.extend(parts);
     }
-    let is_snapshot = |name: &str| name.split_once(".snap.").is_some_and(|it| ids.contains(it.0));
-    for &(group, name) in there.keys().filter(|it| !known.contains(*it)) {
-        if Some(group) == own_group(checkup) && name != THIN_POOL && !is_snapshot(name) {
-            found.unknown_volumes.push(format!("{group}/{name}"));
+    let is_snapshot =
+        |name: &str| name.split_once(".snap.").is_some_and(|(disk_id, _)| ids.contains(disk_id));
+    for &(group, name) in sizes.keys().filter(|volume| !known.contains(*volume)) {
+        if Some(group) == own_group(check) && name != THIN_POOL && !is_snapshot(name) {
+            findings.unknown_volumes.push(format!("{group}/{name}"));
         }
     }
     for group in broken {
@@ -106,7 +109,7 @@ fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut 
              which lists the volumes that are lost"
         );
         let text = format!("volume group {group} has volumes on a missing device");
-        found.problems.push(Problem::new(Code::NodeLvm, text, fix));
+        findings.problems.push(Problem::new(Code::NodeLvm, text, fix));
     }
 }
 
@@ -142,14 +145,14 @@ mod tests {
             partial: false,
         };
         let volumes = Vec::from_iter(volumes.iter().map(report));
-        let mut found = Default::default();
+        let mut findings = Default::default();
         compare(
             "node1",
             &Checkup { pools, disks: vec![disk], ..Checkup::default() },
             &volumes,
-            &mut found,
+            &mut findings,
         );
-        found
+        findings
     }
 
     // covers: V10
@@ -162,7 +165,7 @@ mod tests {
 
     // covers: V28
     #[test]
-    fn snapshots_the_thin_pool_and_other_groups_are_no_orphans() {
+    fn snapshots_the_thin_pool_and_other_groups_are_not_orphans() {
         let snapshot = format!("{DISK}.snap.backup-1");
         let names = ["data", "data_replaced", "thin", &snapshot, "gone.snap.1"];
         let mut volumes = Vec::from(names.map(|name| ("vg", name, 8)));

@@ -29,74 +29,74 @@ const STORAGE_TIME: Duration = CHECKUP_TIME.saturating_sub(Duration::from_secs(1
 
 /// Checks the storage, one health check at a time. A check of a hung mount never ends and blocks
 /// its thread, so it keeps the lock too. Otherwise every health check would block another thread.
-async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
-    let own_env = Arc::clone(env);
-    let asked = checkup.clone();
-    let looking = async {
-        let turn = Arc::clone(&env.checkup_turn).lock_owned().await;
+async fn storage(env: &Arc<NodeEnv>, check: &Checkup) -> Examination {
+    let task_env = Arc::clone(env);
+    let task_check = check.clone();
+    let checking = async {
+        let guard = Arc::clone(&env.checkup_turn).lock_owned().await;
         tokio::spawn(async move {
-            let _turn = turn;
-            let mut found = Examination::default();
-            pools(&own_env, &asked, &mut found).await;
-            lvm::examine(&own_env, &asked, &mut found).await;
-            other_disks(&own_env, &asked, &mut found).await;
-            shared_locks::examine(&own_env, &asked, &mut found).await;
-            found
+            let _guard = guard;
+            let mut findings = Examination::default();
+            pools(&task_env, &task_check, &mut findings).await;
+            lvm::examine(&task_env, &task_check, &mut findings).await;
+            other_disks(&task_env, &task_check, &mut findings).await;
+            shared_locks::examine(&task_env, &task_check, &mut findings).await;
+            findings
         })
         .await
     };
-    if let Ok(Ok(found)) = tokio::time::timeout(STORAGE_TIME, looking).await {
-        return found;
+    if let Ok(Ok(findings)) = tokio::time::timeout(STORAGE_TIME, checking).await {
+        return findings;
     }
     let text = format!("its storage does not answer within {} s", STORAGE_TIME.as_secs());
     let unknown = |disk: &Volume| (disk.uuid, DiskDefect::Unknown("no answer in time".to_owned()));
     Examination {
         problems: vec![Problem::new(Code::NodeSetup, text, "try `df` and `lvs` there".to_owned())],
-        disks: checkup.disks.iter().map(unknown).collect(),
+        disks: check.disks.iter().map(unknown).collect(),
         ..Examination::default()
     }
 }
 
-pub(crate) async fn examine(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
+pub(crate) async fn examine(env: &Arc<NodeEnv>, check: &Checkup) -> Examination {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let (found, unreached) =
-        tokio::join!(storage(env, checkup), neighbors::unreached(env, checkup));
-    let mut found = Examination { version, unreached, ..found };
-    hypervisors(env, checkup, &mut found.problems).await;
+    let (findings, unreached) = tokio::join!(storage(env, check), neighbors::unreached(env, check));
+    let mut findings = Examination { version, unreached, ..findings };
+    hypervisors(env, check, &mut findings.problems).await;
     let machine = Arc::clone(&env.machine);
     let state_dir = env.state_dir.clone();
-    let asked = checkup.clone();
-    match env.quick("examine the machine", move || machine.problems(&asked, &state_dir)).await {
-        Ok(problems) => found.problems.extend(problems),
-        Err(error) => found.problems.push(unexamined(Code::NodeSetup, &ErrorChain(&error))),
+    let task_check = check.clone();
+    match env.quick("examine the machine", move || machine.problems(&task_check, &state_dir)).await
+    {
+        Ok(problems) => findings.problems.extend(problems),
+        Err(error) => findings.problems.push(unexamined(Code::NodeSetup, &ErrorChain(&error))),
     }
     match env.membership.expiry().await {
-        Ok(expiry) => found.certificate_expiry = expiry,
-        Err(fault) => found.problems.push(unexamined(Code::NodeSetup, &fault.one_line())),
+        Ok(expiry) => findings.certificate_expiry = expiry,
+        Err(fault) => findings.problems.push(unexamined(Code::NodeSetup, &fault.one_line())),
     }
-    if !checkup.hypervisors.is_empty() {
+    if !check.hypervisors.is_empty() {
         match crate::calls::os_definitions(env).await {
-            Ok(definitions) => found.definitions = definitions,
-            Err(fault) => found.problems.push(unexamined(Code::NodeOs, &fault.one_line())),
+            Ok(definitions) => findings.definitions = definitions,
+            Err(fault) => findings.problems.push(unexamined(Code::NodeOs, &fault.one_line())),
         }
     }
-    Examination { time: env.now(), ..found }
+    Examination { time: env.now(), ..findings }
 }
 
-fn unexamined(code: Code, why: &dyn std::fmt::Display) -> Problem {
-    Problem::new(code, why.to_string(), "run `gantry doctor` there".to_owned())
+fn unexamined(code: Code, reason: &dyn std::fmt::Display) -> Problem {
+    Problem::new(code, reason.to_string(), "run `gantry doctor` there".to_owned())
 }
 
-async fn hypervisors(env: &NodeEnv, checkup: &Checkup, problems: &mut Vec<Problem>) {
-    for kind in &checkup.hypervisors {
-        let why = match env.hypervisors.get(*kind) {
+async fn hypervisors(env: &NodeEnv, check: &Checkup, problems: &mut Vec<Problem>) {
+    for kind in &check.hypervisors {
+        let reason = match env.hypervisors.get(*kind) {
             Ok(hypervisor) => match hypervisor.node_facts().await {
                 facts if facts.usable => continue,
                 facts => facts.version,
             },
             Err(error) => ErrorChain(&error).to_string(),
         };
-        let others = checkup.hypervisors.iter().filter(|other| *other != kind);
+        let others = check.hypervisors.iter().filter(|other| *other != kind);
         let fix = match others.map(ToString::to_string).collect::<Vec<_>>().join(",") {
             others if others.is_empty() => "run `gantry doctor` there".to_owned(),
             others => format!(
@@ -104,18 +104,18 @@ async fn hypervisors(env: &NodeEnv, checkup: &Checkup, problems: &mut Vec<Proble
                  --enabled-hypervisors {others}`"
             ),
         };
-        let text = format!("hypervisor {kind} is not usable: {why}");
+        let text = format!("hypervisor {kind} is not usable: {reason}");
         problems.push(Problem::new(Code::NodeHv, text, fix));
     }
 }
 
-async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
-    for (template, pool) in &checkup.pools {
-        let room = match env.storage.get(*template) {
-            Ok(storage) => storage.examine(checkup, pool, found).await,
+async fn pools(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+    for (template, pool) in &check.pools {
+        let examined = match env.storage.get(*template) {
+            Ok(storage) => storage.examine(check, pool, findings).await,
             Err(error) => Err(error),
         };
-        let Err(error) = room else { continue };
+        let Err(error) = examined else { continue };
         let (code, fix) = match (template, &error) {
             (_, StorageError::PathNotAllowed { .. }) => {
                 let list = env.state_dir.join("file-storage-paths");
@@ -142,23 +142,23 @@ async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
         let text = format!("{pool} cannot hold disks: {}", ErrorChain(&error));
         let problem = Problem::new(code, text, fix);
         // Several templates share the volume group.
-        if !found.problems.contains(&problem) {
-            found.problems.push(problem);
+        if !findings.problems.contains(&problem) {
+            findings.problems.push(problem);
         }
     }
 }
 
-async fn other_disks(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
-    let mut looks = Vec::new();
+async fn other_disks(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
+    let mut lookups = Vec::new();
     // If the shared directory is not mounted, its disks must not count as lost, because the advice
     // for lost disks is to replace them with empty ones.
-    let is_unmounted = |it: &Problem| it.code == Code::NodeSharedFileStoragePathUnusable;
-    let is_unmounted = found.problems.iter().any(is_unmounted);
-    for disk in checkup.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
-        looks.push(async move { (disk, size_of(env, disk).await) }.boxed());
+    let is_unmounted = |problem: &Problem| problem.code == Code::NodeSharedFileStoragePathUnusable;
+    let is_unmounted = findings.problems.iter().any(is_unmounted);
+    for disk in check.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
+        lookups.push(async move { (disk, size_of(env, disk).await) }.boxed());
     }
-    let mut looks = futures_util::stream::iter(looks).buffered(DISKS_AT_ONCE);
-    while let Some((disk, size)) = looks.next().await {
+    let mut lookups = futures_util::stream::iter(lookups).buffered(DISKS_AT_ONCE);
+    while let Some((disk, size)) = lookups.next().await {
         let defect = match size {
             Ok(None) if is_unmounted && disk.template() == DiskTemplate::SharedFile => {
                 Some(DiskDefect::Unknown("the shared directory is not usable".to_owned()))
@@ -166,7 +166,7 @@ async fn other_disks(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) 
             Ok(size) => defect(disk, size),
             Err(error) => Some(DiskDefect::Unknown(ErrorChain(&error).to_string())),
         };
-        found.disks.extend(defect.map(|defect| (disk.uuid, defect)));
+        findings.disks.extend(defect.map(|defect| (disk.uuid, defect)));
     }
 }
 

@@ -23,7 +23,7 @@ impl BulkKind for Probe {
     type Header = ();
 }
 
-pub(super) async fn unreached(env: &NodeEnv, checkup: &Checkup) -> Vec<NodeUuid> {
+pub(super) async fn unreached(env: &NodeEnv, check: &Checkup) -> Vec<NodeUuid> {
     let probe = async |(node, address): &(NodeUuid, String)| {
         let connecting = connect::<Probe>(env.link.get(), *node, address, &());
         let is_reached = match tokio::time::timeout(CONNECT_TIME, connecting).await {
@@ -33,6 +33,6 @@ pub(super) async fn unreached(env: &NodeEnv, checkup: &Checkup) -> Vec<NodeUuid>
         };
         (!is_reached).then_some(*node)
     };
-    let all = futures_util::future::join_all(checkup.neighbors.iter().map(probe)).await;
-    all.into_iter().flatten().collect()
+    let results = futures_util::future::join_all(check.neighbors.iter().map(probe)).await;
+    results.into_iter().flatten().collect()
 }

@@ -13,32 +13,26 @@ use gantry_storage::SharedMark;
 
 use crate::env::NodeEnv;
 
-pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
+pub(super) async fn examine(env: &NodeEnv, check: &Checkup, findings: &mut Examination) {
     let code = Code::NodeSharedFileStoragePathUnusable;
-    let shared = checkup.pools.iter().find(|(template, _)| *template == DiskTemplate::SharedFile);
+    let shared = check.pools.iter().find(|(template, _)| *template == DiskTemplate::SharedFile);
     let Some((_, directory)) =
-        shared.filter(|_| found.problems.iter().all(|problem| problem.code != code))
+        shared.filter(|_| findings.problems.iter().all(|problem| problem.code != code))
     else {
         return;
     };
-    let own = LockTest::byte_of(env.node);
+    let own_byte = LockTest::byte_of(env.node);
     let test = move |path: &Path| {
         // Open for writing, as QEMU does. NFS 4 delegates a file to readers, whose locks then stay
         // local.
         let file = File::options().read(true).write(true).open(path)?;
-        file_locks::share_byte(&file, own)?;
+        file_locks::share_byte(&file, own_byte)?;
         Ok((file_locks::locked_bytes(&file)?, file))
     };
-    match env
-        .on_path(
-            "lock a file in the shared directory",
-            &SharedMark::path_in(Path::new(directory)),
-            test,
-        )
-        .await
-    {
+    let marker = SharedMark::path_in(Path::new(directory));
+    match env.on_path("lock a file in the shared directory", &marker, test).await {
         Ok((seen, file)) => {
-            found.lock_test = Some(LockTest { time: env.now(), seen });
+            findings.lock_test = Some(LockTest { time: env.now(), seen });
             tokio::spawn(async move {
                 tokio::time::sleep(LockTest::HELD_FOR).await;
                 // Closing the file blocks on the file server.
@@ -46,7 +40,7 @@ pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examin
             });
         }
         Err(fault) => {
-            found.problems.push(Problem::new(code, fault.one_line(), LockTest::FIX.to_owned()));
+            findings.problems.push(Problem::new(code, fault.one_line(), LockTest::FIX.to_owned()));
         }
     }
 }

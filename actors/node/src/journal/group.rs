@@ -72,7 +72,7 @@ impl GroupCommit {
         let work: Work = Box::new(move |tables| {
             let outcome = match rule(tables) {
                 Ok(value) => Ok(value),
-                Err(Stop::Refused(why)) => Err(why),
+                Err(Stop::Refused(refusal)) => Err(refusal),
                 Err(Stop::Broken(error)) => return Err(error),
             };
             *lock(&slot) = Some(outcome);

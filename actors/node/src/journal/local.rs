@@ -65,15 +65,15 @@ impl Journal {
     /// which instances belong here; or `Disk`.
     pub fn forget_starts(
         &self,
-        reign: ReignId,
-        left: Vec<(InstanceUuid, RunEpoch)>,
+        term: ReignId,
+        moved_away: Vec<(InstanceUuid, RunEpoch)>,
     ) -> Result<(), JournalError> {
         self.disk.submit(move |tables| {
             let seen = ReignId(tables.meta(META_REIGN)?);
-            if reign < seen {
-                return Err(JournalError::StaleReign { given: reign, seen }.into());
+            if term < seen {
+                return Err(JournalError::StaleReign { given: term, seen }.into());
             }
-            for (instance, epoch) in &left {
+            for (instance, epoch) in &moved_away {
                 let key = instance.0.as_u128();
                 let known = tables.starts.get(key)?.map(|bytes| start_of(*instance, bytes.value()));
                 if known.transpose()?.is_some_and(|start| start.spec.epoch == *epoch) {
@@ -89,15 +89,15 @@ impl Journal {
     ///
     /// # Errors
     /// `Disk`, in which case the action must not be executed.
-    pub fn begin_local(&self, act: &LocalAct) -> Result<u64, JournalError> {
-        let act = act.clone();
+    pub fn begin_local(&self, action: &LocalAct) -> Result<u64, JournalError> {
+        let action = action.clone();
         self.disk.submit(move |tables| {
             let last = tables.local_acts.last()?.map(|(number, _)| number.value());
             let number = last.map_or(0, |last| last + 1);
-            if act.kind == LocalActKind::Start {
-                begin_again(tables, act.instance, act.at)?;
+            if action.kind == LocalActKind::Start {
+                begin_again(tables, action.instance, action.at)?;
             }
-            put_act(tables, &LocalAct { number, ..act })?;
+            put_act(tables, &LocalAct { number, ..action })?;
             while tables.local_acts.len()? > LOCAL_ACTS_MAX {
                 tables.local_acts.pop_first()?;
             }
@@ -113,7 +113,7 @@ impl Journal {
         self.disk.submit(move |tables| {
             let known = tables.local_acts.get(number)?.map(|bytes| act_of(number, bytes.value()));
             match known.transpose()? {
-                Some(act) => put_act(tables, &LocalAct { end, ..act }),
+                Some(action) => put_act(tables, &LocalAct { end, ..action }),
                 // Newer actions have displaced the record.
                 None => Ok(()),
             }
@@ -126,12 +126,12 @@ impl Journal {
     /// `LocalDamaged` if a record cannot be decoded, or `Disk`.
     pub fn local_acts(&self) -> Result<Vec<LocalAct>, JournalError> {
         self.disk.submit(|tables| {
-            let mut acts = Vec::new();
+            let mut actions = Vec::new();
             for record in tables.local_acts.iter()? {
                 let (number, bytes) = record?;
-                acts.push(act_of(number.value(), bytes.value())?);
+                actions.push(act_of(number.value(), bytes.value())?);
             }
-            Ok(acts)
+            Ok(actions)
         })
     }
 }
@@ -202,8 +202,8 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
     match known.and_then(|start| start.after(call)) {
         Some(start) => put_start(tables, &start),
         None => {
-            let former = tables.starts.remove(key)?.is_some();
-            tables.changed |= former;
+            let existed = tables.starts.remove(key)?.is_some();
+            tables.changed |= existed;
             Ok(())
         }
     }
@@ -227,8 +227,8 @@ impl LastStart {
                 return None;
             }
             NodeCall::DiskRemove(call) => {
-                let at = self.unplugged.iter().position(|id| *id == call.disk.uuid)?;
-                self.unplugged.remove(at);
+                let position = self.unplugged.iter().position(|id| *id == call.disk.uuid)?;
+                self.unplugged.remove(position);
                 self.spec.disks.retain(|disk| disk.uuid != call.disk.uuid);
             }
             // Only the Raft log records whether the restore has finished.
@@ -241,24 +241,27 @@ impl LastStart {
             NodeCall::InstanceHotplug(call) => self.plug(&call.change),
             _ => {}
         }
-        (0..).zip(&mut self.spec.disks).for_each(|(index, disk)| disk.index = index);
+        for (index, disk) in (0..).zip(&mut self.spec.disks) {
+            disk.index = index;
+        }
         // A freshly booted guest has its devices in list order.
         self.spec.places.clear();
         Some(self)
     }
 
     fn has_only_others(&self, disk: DiskUuid) -> bool {
-        !self.spec.disks.is_empty() && self.spec.disks.iter().all(|it| it.uuid != disk)
+        !self.spec.disks.is_empty() && self.spec.disks.iter().all(|volume| volume.uuid != disk)
     }
 
     fn copy(&mut self, call: &InstanceCopyDisks) {
         self.is_switching = call.stage == CopyStage::Hold;
-        for (from, to) in call.disks.iter().filter(|_| call.stage == CopyStage::Switch) {
-            self.spec
-                .disks
-                .iter_mut()
-                .filter(|it| it.uuid == *from)
-                .for_each(|it| it.clone_from(to));
+        if call.stage != CopyStage::Switch {
+            return;
+        }
+        for (from, to) in &call.disks {
+            for disk in self.spec.disks.iter_mut().filter(|disk| disk.uuid == *from) {
+                disk.clone_from(to);
+            }
         }
     }
 
@@ -286,9 +289,9 @@ impl LastStart {
     }
 }
 
-fn put_act(tables: &mut Tables<'_>, act: &LocalAct) -> Result<(), Stop> {
-    let bytes = encode("local action", act)?;
-    tables.local_acts.insert(act.number, bytes.as_slice())?;
+fn put_act(tables: &mut Tables<'_>, action: &LocalAct) -> Result<(), Stop> {
+    let bytes = encode("local action", action)?;
+    tables.local_acts.insert(action.number, bytes.as_slice())?;
     tables.changed = true;
     Ok(())
 }
@@ -305,8 +308,8 @@ pub(super) fn read<T: DeserializeOwned>(
     bytes: &[u8],
     what: impl Fn() -> String,
 ) -> Result<T, Stop> {
-    let read = gantry_wire::decode(bytes);
-    read.map_err(|source| {
+    let decoded = gantry_wire::decode(bytes);
+    decoded.map_err(|source| {
         Stop::Refused(JournalError::LocalDamaged { what: what(), source: Arc::new(source) })
     })
 }
@@ -368,7 +371,7 @@ mod tests {
         };
         let growing = start.clone().after(&DiskGrow { disk: disk.clone() }.into()).expect("kept");
         assert!(growing.is_growing);
-        let told = InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk };
-        assert_eq!(growing.after(&told.into()), Some(start));
+        let resize = InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk };
+        assert_eq!(growing.after(&resize.into()), Some(start));
     }
 }

@@ -31,9 +31,10 @@ impl Journal {
     /// # Errors
     /// `Encode` or `Disk`, in which case the address must not be added.
     pub fn note_master_ip(&self, address: Option<&MasterIp>) -> Result<(), JournalError> {
-        let noted = address.map(|address| encode("address of the master", address)).transpose()?;
+        let encoded =
+            address.map(|address| encode("address of the master", address)).transpose()?;
         self.disk.submit(move |tables| {
-            match noted {
+            match encoded {
                 Some(bytes) => drop(tables.addresses.insert(MASTER_IP, bytes.as_slice())?),
                 None => drop(tables.addresses.remove(MASTER_IP)?),
             }

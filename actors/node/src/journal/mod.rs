@@ -79,11 +79,11 @@ impl Journal {
     /// [`JournalError::StaleReign`], `StaleAttempt` or `Settled` for an outdated token, or `Disk`.
     pub fn admit(
         &self,
-        reign: ReignId,
+        term: ReignId,
         attempt: JobAttempt,
         job: JobId,
     ) -> Result<(), JournalError> {
-        self.disk.submit(move |tables| rules::admit(tables, reign, attempt, job))
+        self.disk.submit(move |tables| rules::admit(tables, term, attempt, job))
     }
 
     /// Admits the tokens of a call, forgets settled jobs, and records the intent, all in one flush.
@@ -127,11 +127,11 @@ impl Journal {
     /// [`JournalError::StaleReign`] if a higher term was seen, or `Disk`.
     pub fn install_reign(
         &self,
-        reign: ReignId,
+        term: ReignId,
         steps: &[StepId],
     ) -> Result<Vec<(StepId, Option<StepResult>)>, JournalError> {
         let steps = steps.to_vec();
-        self.disk.submit(move |tables| rules::install_reign(tables, reign, &steps))
+        self.disk.submit(move |tables| rules::install_reign(tables, term, &steps))
     }
 
     /// Deletes all records of jobs below `settled_below`, and refuses these jobs from now on.

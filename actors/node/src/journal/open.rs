@@ -79,20 +79,20 @@ impl Medium {
 
     /// Creates a new file under a temporary name, so that a partly created journal is never opened.
     fn open_file(&self, path: &Path) -> Result<Database, JournalError> {
-        let at = |attempt| move |error: std::io::Error| self.error(attempt, error_of(error));
-        if !path.try_exists().map_err(at("look for"))? {
-            let fresh = path.with_extension("redb.new");
-            if fresh.try_exists().map_err(at("look for"))? {
-                std::fs::remove_file(&fresh).map_err(at("remove the incomplete"))?;
+        let io_error = |attempt| move |error: std::io::Error| self.error(attempt, error_of(error));
+        if !path.try_exists().map_err(io_error("look for"))? {
+            let temp_path = path.with_extension("redb.new");
+            if temp_path.try_exists().map_err(io_error("look for"))? {
+                std::fs::remove_file(&temp_path).map_err(io_error("remove the incomplete"))?;
             }
-            let db = builder().create(&fresh).map_err(|error| self.error("make", error))?;
+            let db = builder().create(&temp_path).map_err(|error| self.error("make", error))?;
             self.write_format(&db)?;
             drop(db);
-            std::fs::rename(&fresh, path).map_err(at("name"))?;
+            std::fs::rename(&temp_path, path).map_err(io_error("name"))?;
             if let Some(dir) = path.parent() {
                 std::fs::File::open(dir)
                     .and_then(|dir| dir.sync_all())
-                    .map_err(at("flush the directory of"))?;
+                    .map_err(io_error("flush the directory of"))?;
             }
         }
         builder().open(path).map_err(|error| self.error("open", error))

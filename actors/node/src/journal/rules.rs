@@ -37,17 +37,17 @@ impl<E: Into<redb::Error>> From<E> for Stop {
 }
 
 /// Refuses a master whose term has been superseded.
-fn check_reign(tables: &Tables<'_>, reign: ReignId) -> Result<(), Stop> {
+fn check_reign(tables: &Tables<'_>, term: ReignId) -> Result<(), Stop> {
     let seen = ReignId(tables.meta(META_REIGN)?);
-    if reign < seen && fault_injection::holds(Guard::Reign) {
-        return Err(JournalError::StaleReign { given: reign, seen }.into());
+    if term < seen && fault_injection::holds(Guard::Reign) {
+        return Err(JournalError::StaleReign { given: term, seen }.into());
     }
     Ok(())
 }
 
 /// Refuses tokens that are lower than the recorded ones, and settled jobs.
-fn check(tables: &Tables<'_>, reign: ReignId, attempt: JobAttempt, job: JobId) -> Result<(), Stop> {
-    check_reign(tables, reign)?;
+fn check(tables: &Tables<'_>, term: ReignId, attempt: JobAttempt, job: JobId) -> Result<(), Stop> {
+    check_reign(tables, term)?;
     let below = JobId(tables.meta(META_SETTLED_BELOW)?);
     if job < below {
         return Err(JournalError::Settled { job, below }.into());
@@ -62,11 +62,11 @@ fn check(tables: &Tables<'_>, reign: ReignId, attempt: JobAttempt, job: JobId) -
 /// Records the tokens if they are higher than the recorded ones.
 fn raise(
     tables: &mut Tables<'_>,
-    reign: ReignId,
+    term: ReignId,
     attempt: JobAttempt,
     job: JobId,
 ) -> Result<(), Stop> {
-    tables.raise_meta(META_REIGN, reign.0)?;
+    tables.raise_meta(META_REIGN, term.0)?;
     if attempt.0 > tables.attempts.get(job.0)?.map_or(0, |value| value.value()) {
         tables.attempts.insert(job.0, attempt.0)?;
         tables.changed = true;
@@ -76,12 +76,12 @@ fn raise(
 
 pub(super) fn admit(
     tables: &mut Tables<'_>,
-    reign: ReignId,
+    term: ReignId,
     attempt: JobAttempt,
     job: JobId,
 ) -> Result<(), Stop> {
-    check(tables, reign, attempt, job)?;
-    raise(tables, reign, attempt, job)
+    check(tables, term, attempt, job)?;
+    raise(tables, term, attempt, job)
 }
 
 pub(super) fn begin(
@@ -169,15 +169,15 @@ pub(super) fn finish(tables: &mut Tables<'_>, step: StepId, encoded: &[u8]) -> R
 
 pub(super) fn install_reign(
     tables: &mut Tables<'_>,
-    reign: ReignId,
+    term: ReignId,
     steps: &[StepId],
 ) -> Result<Vec<(StepId, Option<StepResult>)>, Stop> {
-    check_reign(tables, reign)?;
+    check_reign(tables, term)?;
     let mut results = Vec::with_capacity(steps.len());
     for step in steps {
         results.push((*step, stored::<StepResult>(&tables.results, "result", key_of(*step))?));
     }
-    tables.raise_meta(META_REIGN, reign.0)?;
+    tables.raise_meta(META_REIGN, term.0)?;
     Ok(results)
 }
 
@@ -228,8 +228,8 @@ fn stored<T: serde::de::DeserializeOwned>(
     }
 }
 
-fn step_of((job, op_idx, seq, back): StepKey) -> StepId {
-    let direction = if back == 0 { Direction::Act } else { Direction::Undo };
+fn step_of((job, op_idx, seq, is_undo): StepKey) -> StepId {
+    let direction = if is_undo == 0 { Direction::Act } else { Direction::Undo };
     StepId { job: JobId(job), op_idx, seq, direction }
 }
 

@@ -100,8 +100,8 @@ impl<'txn> Tables<'txn> {
 }
 
 pub(super) fn key_of(step: StepId) -> StepKey {
-    let back = u8::from(step.direction == Direction::Undo);
-    (step.job.0, step.op_idx, step.seq, back)
+    let is_undo = u8::from(step.direction == Direction::Undo);
+    (step.job.0, step.op_idx, step.seq, is_undo)
 }
 
 pub(super) fn encode<T: Serialize>(what: &'static str, value: &T) -> Result<Vec<u8>, JournalError> {

@@ -13,32 +13,33 @@ use nix::unistd::{AccessFlags, access};
 /// would complain about small system disks.
 const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
 
-pub(super) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
-    let mut all = Vec::new();
-    let mut report = |code, text, fix| all.push(Problem::new(code, text, fix));
-    for bridge in &checkup.bridges {
+pub(super) fn problems(check: &Checkup, state_dir: &Path) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut report = |code, text, fix| problems.push(Problem::new(code, text, fix));
+    for bridge in &check.bridges {
         if nix::net::if_::if_nametoindex(bridge.as_str()).is_err() {
             let fix = format!("run `ip link add {bridge} up type bridge` there, and connect it");
             report(Code::NodeNet, format!("bridge {bridge} does not exist"), fix);
         }
     }
     let is_foreign = |address: &_| {
-        UdpSocket::bind((*address, 0)).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
+        UdpSocket::bind((*address, 0))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
-    if let Some(address) = checkup.secondary_ip.filter(is_foreign) {
+    if let Some(address) = check.secondary_ip.filter(is_foreign) {
         let fix = "run `ip address add` there, or `gnt-node modify --secondary-ip`".to_owned();
         report(Code::NodeNet, format!("it does not have its secondary IP {address}"), fix);
     }
-    for program in checkup.oob_programs.iter().filter(|program| !is_program(program)) {
+    for program in check.oob_programs.iter().filter(|program| !is_program(program)) {
         let text = format!("the out-of-band program {program} is missing or not executable");
         report(Code::NodeOobPath, text, install(program));
     }
     let script = MASTER_IP_SCRIPTS.into_iter().find(|script| Path::new(script).exists());
     let script = script.unwrap_or(MASTER_IP_SCRIPTS[0]);
-    if checkup.master_ip_script && !is_program(script) {
+    if check.master_ip_script && !is_program(script) {
         let text = format!("the master IP script {script} is missing or not executable");
-        let or = "or run `gnt-cluster modify --use-external-mip-script no`";
-        report(Code::NodeUserScripts, text, format!("{}, {or}", install(script)));
+        let alternative = "or run `gnt-cluster modify --use-external-mip-script no`";
+        report(Code::NodeUserScripts, text, format!("{}, {alternative}", install(script)));
     }
     if !Path::new("/sys/class/net").is_dir() {
         let fix = "run `mount -t sysfs sysfs /sys` there".to_owned();
@@ -46,11 +47,11 @@ pub(super) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
     }
     if DiskSpace::of(state_dir).is_ok_and(|space| space.free_bytes < STATE_FREE_BYTES_MIN) {
         let dir = state_dir.display();
-        let least = STATE_FREE_BYTES_MIN >> 20;
+        let free_mib_min = STATE_FREE_BYTES_MIN >> 20;
         let fix = format!("free some space on the file system that `df {dir}` shows");
-        report(Code::NodeSetup, format!("{dir} has less than {least} MiB free"), fix);
+        report(Code::NodeSetup, format!("{dir} has less than {free_mib_min} MiB free"), fix);
     }
-    all
+    problems
 }
 
 fn is_program(path: &str) -> bool {
@@ -67,15 +68,18 @@ mod tests {
 
     // covers: V25 V34
     #[test]
-    fn what_the_machine_lacks_is_named() {
-        let checkup = Checkup {
+    fn missing_bridges_addresses_and_programs_are_reported() {
+        let check = Checkup {
             bridges: vec!["lo".into(), "no-such-br".into()],
             secondary_ip: Some([203, 0, 113, 7].into()),
             oob_programs: vec!["/bin/sh".into(), "/etc/passwd".into(), "/bin".into()],
             ..Checkup::default()
         };
-        let all = problems(&checkup, &std::env::temp_dir());
-        let found = all.iter().filter(|it| it.code != Code::NodeSetup).map(|it| it.text.as_str());
+        let reported = problems(&check, &std::env::temp_dir());
+        let found = reported
+            .iter()
+            .filter(|problem| problem.code != Code::NodeSetup)
+            .map(|problem| problem.text.as_str());
         let expected = [
             "bridge no-such-br does not exist",
             "it does not have its secondary IP 203.0.113.7",

@@ -46,26 +46,26 @@ fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
 }
 
 fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
-    let (head, rest) = request.split_at_checked(HEAD_BYTES)?;
-    let options = rest.strip_prefix(&COOKIE).filter(|_| head[0] == 1)?;
-    let own = address.octets();
+    let (header, rest) = request.split_at_checked(HEAD_BYTES)?;
+    let options = rest.strip_prefix(&COOKIE).filter(|_| header[0] == 1)?;
+    let client = address.octets();
     let server = SERVICE_ADDRESS.octets();
     let kind = match option(options, KIND)? {
         [DISCOVER] => OFFER,
         // A renewing client sends its address in the header (`ciaddr`).
-        [REQUEST] if option(options, REQUESTED).unwrap_or(&head[12..16]) == own => ACK,
+        [REQUEST] if option(options, REQUESTED).unwrap_or(&header[12..16]) == client => ACK,
         [REQUEST] => NAK,
         _ => return None,
     };
     // Keep the transaction ID, the flags and the client's hardware address.
-    let mut reply = head[..44].to_vec();
+    let mut reply = header[..44].to_vec();
     reply[0] = 2;
     reply[16..28].fill(0);
     reply.resize(HEAD_BYTES, 0);
     reply.extend(COOKIE);
     reply.extend([KIND, 1, kind, SERVER, 4].into_iter().chain(server));
     if kind != NAK {
-        reply[16..20].copy_from_slice(&own);
+        reply[16..20].copy_from_slice(&client);
         let host_part = if address.is_link_local() { 0 } else { 255 };
         reply.extend([LEASE_TIME, 4, 255, 255, 255, 255, NETMASK, 4, 255, 255]);
         reply.extend([host_part, host_part, ROUTES, 9, 32].into_iter().chain(server).chain([0; 4]));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_cut_short_is_ignored() {
+    fn a_truncated_request_is_ignored() {
         let whole = request(&[REQUESTED, 4, 169, 254, 0, 7, KIND, 1, REQUEST]);
         assert!((0..whole.len()).all(|length| reply(&whole[..length], OWN).is_none()));
     }

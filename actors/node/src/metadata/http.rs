@@ -59,19 +59,22 @@ impl Status {
 
 /// Returns the OS parameters as JSON, each with its value and its visibility.
 fn parameters(answers: &Answers) -> String {
-    let public = answers.metadata.public.iter().map(|(name, it)| (&**name, json!([it, "public"])));
+    let public =
+        answers.metadata.public.iter().map(|(name, value)| (&**name, json!([value, "public"])));
     let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
-    let hidden = hidden.into_iter().flat_map(|(all, kind)| {
-        all.names().map(move |name| (name, json!([all.reveal(name), kind])))
+    let hidden = hidden.into_iter().flat_map(|(params, visibility)| {
+        params.names().map(move |name| (name, json!([params.reveal(name), visibility])))
     });
-    let all: Map<_, _> = public.chain(hidden).map(|(name, it)| (name.to_owned(), it)).collect();
-    Value::Object(all).to_string()
+    let by_name: Map<_, _> =
+        public.chain(hidden).map(|(name, value)| (name.to_owned(), value)).collect();
+    Value::Object(by_name).to_string()
 }
 
 /// Finds the requested resource. The error is the status of the response.
 fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Resource<'a>, Status> {
-    let path = target.split('?').next().and_then(|it| it.strip_prefix("/ganeti/latest/"));
-    let named = |name| answers.metadata.public.get(name).map(|it| Resource::NamedFile(it.as_ref()));
+    let path = target.split('?').next().and_then(|path| path.strip_prefix("/ganeti/latest/"));
+    let named =
+        |name| answers.metadata.public.get(name).map(|path| Resource::NamedFile(path.as_ref()));
     let found = match path.unwrap_or_default() {
         // As in Ganeti, these have no content.
         "meta_data.json" | "read" | "write" => Some(Resource::Text(String::new())),
@@ -82,7 +85,7 @@ fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Reso
         }
         other => other
             .strip_prefix("os/scripts/")
-            .filter(|it| SCRIPTS.contains(it))
+            .filter(|script| SCRIPTS.contains(script))
             .map(Resource::Script),
     };
     let allowed = if path == Some("write") { "POST" } else { "GET" };
@@ -97,7 +100,9 @@ async fn read_request(stream: &mut TcpStream) -> io::Result<[String; 2]> {
         let mut headers = [httparse::EMPTY_HEADER; 64];
         let mut request = httparse::Request::new(&mut headers);
         if request.parse(&head).map_err(io::Error::other)?.is_complete() {
-            return Ok([request.method, request.path].map(|it| it.unwrap_or_default().to_owned()));
+            return Ok(
+                [request.method, request.path].map(|part| part.unwrap_or_default().to_owned())
+            );
         }
     }
     Err(io::ErrorKind::InvalidData.into())
@@ -132,9 +137,10 @@ impl Server {
             Resource::NamedFile(path) => (path.to_owned(), Some(self.allowed.clone())),
             Resource::Script(name) => {
                 let scripts = Arc::clone(&self.scripts);
-                let all =
+                let definitions =
                     tokio::task::spawn_blocking(move || scripts.os_definitions()).await.ok()?;
-                (Path::new(&usable(&all, &self.answers.metadata.os).ok()?.path).join(name), None)
+                let definition = usable(&definitions, &self.answers.metadata.os).ok()?;
+                (Path::new(&definition.path).join(name), None)
             }
             Resource::Text(_) => return None,
         };
@@ -186,12 +192,12 @@ mod tests {
     use super::*;
 
     fn answers() -> Answers {
-        let one = |name: &str| [(name.to_owned(), "1".to_owned())];
-        let public = one("a").into();
-        let private = one("b").into_iter().collect();
+        let params_with = |name: &str| [(name.to_owned(), "1".to_owned())];
+        let public = params_with("a").into();
+        let private = params_with("b").into_iter().collect();
         Answers {
             metadata: Metadata { os: "noop".into(), public, private },
-            secret: one("c").into_iter().collect(),
+            secret: params_with("c").into_iter().collect(),
             package: None,
             was_asked: false.into(),
         }

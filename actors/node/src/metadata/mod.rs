@@ -99,8 +99,10 @@ pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
     if spec.metadata.is_none() || spec.hvparams.kind() != HypervisorKind::Kvm {
         return Vec::new();
     }
-    let failure = serve(env, spec, Arc::new(Answers::of(spec))).await.err();
-    Vec::from_iter(failure.map(|it| format!("There is no metadata service: {}", ErrorChain(&*it))))
+    match serve(env, spec, Arc::new(Answers::of(spec))).await {
+        Ok(()) => Vec::new(),
+        Err(error) => vec![format!("There is no metadata service: {}", ErrorChain(&*error))],
+    }
 }
 
 /// Serves the guests that an earlier run of the daemon started.
@@ -115,7 +117,7 @@ pub(crate) async fn resume(env: &NodeEnv) {
     let specs = starts.into_iter().flatten().map(|start| start.spec);
     for spec in specs.filter(|spec| spec.metadata.is_some()) {
         let guest = env.find_guest(spec.instance).await;
-        if guest.is_ok_and(|guest| guest.is_some_and(|it| it.epoch == spec.epoch)) {
+        if guest.is_ok_and(|guest| guest.is_some_and(|report| report.epoch == spec.epoch)) {
             for warning in offer(env, &spec).await {
                 tracing::warn!(instance = %spec.name, "{warning}");
             }

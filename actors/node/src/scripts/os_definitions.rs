@@ -32,15 +32,15 @@ enum DefinitionError {
 }
 
 /// Reads all definitions, ordered by search path and then by name. Blocks.
-pub(crate) fn read_all(places: &[PathBuf]) -> Vec<OsDefinition> {
-    let in_place = |place: &PathBuf| {
-        let entries = std::fs::read_dir(place).into_iter().flatten().flatten();
+pub(crate) fn read_all(search_path: &[PathBuf]) -> Vec<OsDefinition> {
+    let list_entries = |parent: &PathBuf| {
+        let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
         names.sort();
-        names.into_iter().map(|name| (place.join(&name), name)).collect::<Vec<_>>()
+        names.into_iter().map(|name| (parent.join(&name), name)).collect::<Vec<_>>()
     };
-    let dirs = places.iter().flat_map(in_place).filter(|(dir, _)| dir.is_dir());
+    let dirs = search_path.iter().flat_map(list_entries).filter(|(dir, _)| dir.is_dir());
     let read = |(dir, name): (PathBuf, String)| {
         let path = dir.display().to_string();
         let mut definition = OsDefinition { name, path, trusted: true, ..OsDefinition::default() };
@@ -90,12 +90,13 @@ fn lines(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, Definiti
     match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error)),
-        Ok(about) if about.is_file() && about.len() <= LIST_BYTES_MAX => {}
+        Ok(metadata) if metadata.is_file() && metadata.len() <= LIST_BYTES_MAX => {}
         Ok(_) => return Err(DefinitionError::NotASmallFile { file }),
     }
     std::fs::File::open(path)
-        .and_then(|mut it| it.read_to_string(&mut text))
+        .and_then(|mut opened| opened.read_to_string(&mut text))
         .map_err(unreadable)?;
-    let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+    let lines =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(Some(lines.map(str::to_owned).collect()))
 }

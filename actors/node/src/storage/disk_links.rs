@@ -21,8 +21,13 @@ use crate::env::NodeEnv;
 const BOOT_FILE: &str = ".boot";
 
 /// Creates the links to an attached disk, if its device has a path.
-pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<&InstanceName>) {
-    let Device::Path(device) = at else { return };
+pub(crate) async fn add(
+    env: &NodeEnv,
+    disk: &Volume,
+    device: &Device,
+    name: Option<&InstanceName>,
+) {
+    let Device::Path(device) = device else { return };
     let device = device.clone();
     let id = disk.uuid.to_string();
     let name = name.map(|name| format!("{name}:{}", disk.index));
@@ -57,7 +62,7 @@ pub(crate) async fn forget_earlier_boot(env: &NodeEnv) {
     }
     let boot = env.boot_id().await.ok().map(|boot| boot.to_string());
     change(env, move |dir| match std::fs::read_to_string(dir.join(BOOT_FILE)) {
-        Ok(made_in) if Some(&made_in) == boot.as_ref() => Ok(()),
+        Ok(recorded_boot) if Some(&recorded_boot) == boot.as_ref() => Ok(()),
         _ => std::fs::remove_dir_all(dir),
     })
     .await;
@@ -69,8 +74,8 @@ fn directory(env: &NodeEnv) -> PathBuf {
 
 async fn change(env: &NodeEnv, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
     let dir = directory(env);
-    let done = env.quick("change links to disks", move || work(&dir)).await;
-    if let Err(error) = done.unwrap_or_else(|error| Err(io::Error::other(error))) {
+    let result = env.quick("change links to disks", move || work(&dir)).await;
+    if let Err(error) = result.unwrap_or_else(|error| Err(io::Error::other(error))) {
         tracing::warn!(%error, "cannot change the links in run/instance-disks");
     }
 }

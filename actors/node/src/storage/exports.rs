@@ -20,9 +20,9 @@ const OLD: &str = ".old";
 pub(crate) struct Exports(PathBuf);
 
 /// A value that changes when the file is modified or replaced.
-fn stamp_of(about: &std::fs::Metadata) -> u64 {
-    let nanos = about.mtime().wrapping_mul(1_000_000_000).wrapping_add(about.mtime_nsec());
-    nanos.cast_unsigned() ^ about.ino().rotate_left(32)
+fn stamp_of(metadata: &std::fs::Metadata) -> u64 {
+    let nanos = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
+    nanos.cast_unsigned() ^ metadata.ino().rotate_left(32)
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -44,8 +44,8 @@ fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
 impl Exports {
     /// The exports of the daemon with this state directory.
     pub(crate) fn of(state_dir: &Path) -> Self {
-        let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
-        Self(if is_own { state_dir.join("export") } else { EXPORT_DIR.into() })
+        let is_custom = state_dir != Path::new(DEFAULT_STATE_DIR);
+        Self(if is_custom { state_dir.join("export") } else { EXPORT_DIR.into() })
     }
 
     /// The paths of the finished export, the export being built, and the export being replaced.
@@ -86,14 +86,14 @@ impl Exports {
             opened => unless_missing(opened)?,
         };
         let Some(file) = file else { return Ok(None) };
-        let about = file.metadata()?;
+        let metadata = file.metadata()?;
         let mut text = String::new();
-        if about.len() > CONFIG_BYTES_MAX as u64 {
+        if metadata.len() > CONFIG_BYTES_MAX as u64 {
             return Err(io::Error::other(format!("{CONFIG} exceeds {CONFIG_BYTES_MAX} bytes")));
         }
-        file.take(about.len()).read_to_string(&mut text)?;
+        file.take(metadata.len()).read_to_string(&mut text)?;
         let config = ExportConfig::parse(&text);
-        let config = config.map_err(|why| io::Error::other(format!("{CONFIG}: {why}")))?;
+        let config = config.map_err(|reason| io::Error::other(format!("{CONFIG}: {reason}")))?;
         let length = |(_, file): (_, &String)| {
             let dump = dump_in(&dir, file).and_then(|path| self.open(&path)?.metadata());
             Some((file.clone(), dump.ok()?.len()))
@@ -103,7 +103,7 @@ impl Exports {
         let dump_bytes = dump_bytes.collect();
         Ok(Some(FoundExport {
             path,
-            stamp: stamp_of(&about),
+            stamp: stamp_of(&metadata),
             dump_bytes,
             config,
             is_signed: false,
@@ -117,7 +117,7 @@ impl Exports {
         let dir = self.0.join(dir);
         let dump = self.open(&dump_in(&dir, file)?);
         if unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(stamp_of) == Some(stamp) {
-            dump.map_err(|it| io::Error::other(format!("cannot open {file}: {it}")))
+            dump.map_err(|error| io::Error::other(format!("cannot open {file}: {error}")))
         } else {
             Err(io::Error::other("the export was replaced or removed meanwhile"))
         }
@@ -140,12 +140,12 @@ impl Exports {
     }
 
     pub(crate) fn finish(&self, name: &InstanceName, config: &ExportConfig) -> io::Result<PathBuf> {
-        let [done, new, old] = self.places(name);
+        let [finished, new, old] = self.places(name);
         let is_new = new.try_exists()?;
         let mut complete = config.clone();
         // Record the sizes, so that an import notices a truncated copy.
         for (key, file) in config.dumps() {
-            let dump = dump_in(if is_new { &new } else { &done }, file)?;
+            let dump = dump_in(if is_new { &new } else { &finished }, file)?;
             let bytes = dump.metadata()?.len();
             // A script may skip other disks, such as one for swap.
             if bytes == 0 && key == "disk0_dump" {
@@ -156,18 +156,18 @@ impl Exports {
         let text = complete.to_text();
         if is_new {
             durable::write(&new.join(CONFIG), text.as_bytes())?;
-            unless_missing(durable::rename(&done, &old))?;
-            durable::rename(&new, &done)?;
-        } else if durable::read(&done.join(CONFIG))? != Some(text.into_bytes()) {
+            unless_missing(durable::rename(&finished, &old))?;
+            durable::rename(&new, &finished)?;
+        } else if durable::read(&finished.join(CONFIG))? != Some(text.into_bytes()) {
             return Err(io::Error::other(format!("{} has disappeared", new.display())));
         }
-        durable::remove_dir(&old).map(|()| done)
+        durable::remove_dir(&old).map(|()| finished)
     }
 
     pub(crate) fn abandon(&self, name: &InstanceName) -> io::Result<()> {
-        let [done, new, old] = self.places(name);
-        if !done.try_exists()? {
-            unless_missing(durable::rename(&old, &done))?;
+        let [finished, new, old] = self.places(name);
+        if !finished.try_exists()? {
+            unless_missing(durable::rename(&old, &finished))?;
         }
         durable::remove_dir(&new).and_then(|()| durable::remove_dir(&old))
     }
@@ -176,17 +176,17 @@ impl Exports {
     /// removed one is never listed. The ID is read again after the rename, because an NFS client
     /// may have shown a directory that another node has just replaced.
     pub(crate) fn remove(&self, name: &InstanceName, except: Option<&str>) -> io::Result<()> {
-        let [done, new, old] = self.places(name);
-        let goes = |dir: &Path| {
+        let [finished, new, old] = self.places(name);
+        let should_remove = |dir: &Path| {
             let Some(id) = except else { return dir.try_exists() };
             let found = self.find(&dir.to_string_lossy())?;
-            Ok(found.is_some_and(|it| it.config.get("export", "id") != Some(id)))
+            Ok(found.is_some_and(|export| export.config.get("export", "id") != Some(id)))
         };
         self.abandon(name)?;
-        if goes(&done)? {
+        if should_remove(&finished)? {
             self.make_stages()?;
-            durable::rename(&done, &old)?;
-            if goes(&old)? {
+            durable::rename(&finished, &old)?;
+            if should_remove(&old)? {
                 durable::rename(&old, &new)?;
             }
         }
@@ -194,7 +194,10 @@ impl Exports {
     }
 
     fn make_stages(&self) -> io::Result<()> {
-        [OLD, NEW].into_iter().try_for_each(|stage| durable::create_dir(&self.0.join(stage)))
+        for stage in [OLD, NEW] {
+            durable::create_dir(&self.0.join(stage))?;
+        }
+        Ok(())
     }
 }
 
@@ -230,8 +233,8 @@ mod tests {
         for version in [1, 2] {
             let dir = tempfile::tempdir().expect("made");
             let exports = exports(dir.path());
-            let [done, new, old] = exports.places(&web1());
-            std::fs::rename(&done, &old).expect("moved");
+            let [finished, new, old] = exports.places(&web1());
+            std::fs::rename(&finished, &old).expect("moved");
             for _repeated in 0..2 {
                 match version {
                     1 => exports.abandon(&web1()).expect("abandoned"),

@@ -27,8 +27,11 @@ pub(crate) struct ImageFiles {
 
 impl ImageFiles {
     pub(crate) fn of(state_dir: &Path, image: ImageUuid) -> Self {
-        let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
-        Self { dir: if is_own { state_dir.join("image-store") } else { IMAGE_DIR.into() }, image }
+        let is_custom = state_dir != Path::new(DEFAULT_STATE_DIR);
+        Self {
+            dir: if is_custom { state_dir.join("image-store") } else { IMAGE_DIR.into() },
+            image,
+        }
     }
 
     pub(crate) fn path(&self, part: &str) -> PathBuf {
@@ -42,7 +45,9 @@ impl ImageFiles {
 
     /// Always creates a new file, because an earlier attempt may still be writing to the old one.
     pub(crate) fn create(&self, part: &str) -> io::Result<File> {
-        self.dir.parent().map_or(Ok(()), durable::create_dir)?;
+        if let Some(parent) = self.dir.parent() {
+            durable::create_dir(parent)?;
+        }
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         durable::sync_parent(&self.dir)?;
         durable::remove(&self.path(part))?;
@@ -51,7 +56,8 @@ impl ImageFiles {
 
     /// Fails if the directory's file system is nearly full.
     pub(crate) fn check_reserve(&self) -> io::Result<()> {
-        File::open(&self.dir).map_or(Ok(()), |dir| gantry_host::fs::sparse::check_reserve(&dir))
+        let Ok(dir) = File::open(&self.dir) else { return Ok(()) };
+        gantry_host::fs::sparse::check_reserve(&dir)
     }
 
     /// Returns a file's size and checksum, or `None` if it does not exist.
@@ -70,12 +76,12 @@ impl ImageFiles {
         part: &str,
         expected: Option<&ImageContent>,
     ) -> io::Result<ImageContent> {
-        let found = Self::content(&self.path(part))?;
-        let found = found.ok_or_else(|| io::Error::other("the image was removed meanwhile"))?;
-        if expected.is_some_and(|expected| *expected != found) {
+        let content = Self::content(&self.path(part))?;
+        let content = content.ok_or_else(|| io::Error::other("the image was removed meanwhile"))?;
+        if expected.is_some_and(|expected| *expected != content) {
             return Err(io::Error::other("its copy is damaged: the checksum differs"));
         }
-        durable::rename(&self.path(part), &self.copy()).map(|()| found)
+        durable::rename(&self.path(part), &self.copy()).map(|()| content)
     }
 
     /// Removes the image's files. The complete copy is removed only if `with_copy` is set.

@@ -71,17 +71,19 @@ pub(crate) async fn watch(env: Arc<NodeEnv>) {
         let is_waiting = outcome.is_err() && last.seen.iter().any(|status| status.is_request);
         match outcome {
             Err(fault) if is_waiting && !was_waiting => tracing::warn!(
-                why = fault.one_line(),
+                reason = fault.one_line(),
                 "writes are suspended until a replica reaches its peer or the master"
             ),
-            Err(fault) => tracing::debug!(why = fault.one_line(), "could not report the replicas"),
+            Err(fault) => {
+                tracing::debug!(reason = fault.one_line(), "could not report the replicas");
+            }
             Ok(_) => {}
         }
         was_waiting = is_waiting;
         let is_idle = last.seen.is_empty();
         drop(last);
         if is_idle {
-            let _either =
+            let _changed_or_timed_out =
                 tokio::time::timeout(REPEAT_INTERVAL, env.replicas.changed.notified()).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -105,18 +107,18 @@ pub(crate) async fn permit(env: &NodeEnv, disk: DiskUuid) -> Result<(), Fault> {
 }
 
 /// Repeats the exchange until a master answers.
-async fn persist(env: &NodeEnv, occasion: Occasion) -> Result<Option<ReplicaVerdict>, Fault> {
+async fn persist(env: &NodeEnv, trigger: Occasion) -> Result<Option<ReplicaVerdict>, Fault> {
     env.replicas.changed.notify_one();
     let deadline = Instant::now() + PERMIT_TIMEOUT;
     loop {
         let mut last = env.replicas.last.lock().await;
-        let fault = match exchange(env, &mut last, occasion).await {
+        let fault = match exchange(env, &mut last, trigger).await {
             Ok(verdict) => return Ok(verdict),
             Err(fault) => fault,
         };
         // Two replicas that agree need no master, so `gantry local start` works without one.
         let is_safe = |status: &ReplicaStatus| {
-            occasion == Occasion::Use(status.disk)
+            trigger == Occasion::Use(status.disk)
                 && status.is_in_sync()
                 && (status.is_fenced || last.wants_fencing == Some(false))
         };
@@ -136,16 +138,16 @@ async fn persist(env: &NodeEnv, occasion: Occasion) -> Result<Option<ReplicaVerd
 async fn exchange(
     env: &NodeEnv,
     last: &mut LastReport,
-    occasion: Occasion,
+    trigger: Occasion,
 ) -> Result<Option<ReplicaVerdict>, Fault> {
     for _ in 0..ATTEMPTS_MAX {
         let previous = std::mem::take(&mut last.seen);
-        let observed = observe(env, last.wants_fencing, occasion).await;
+        let observed = observe(env, last.wants_fencing, trigger).await;
         let observed = observed.map_err(|error| disk_fault(&error, "inspect the replicas"))?;
         last.seen = observed.iter().map(|(_, replica)| replica.status).collect();
         let is_known = last.seen == previous
             && last.acknowledged.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL);
-        if observed.is_empty() || (occasion == Occasion::Poll && is_known) {
+        if observed.is_empty() || (trigger == Occasion::Poll && is_known) {
             return Ok(None);
         }
 
@@ -158,20 +160,20 @@ async fn exchange(
         let ReplicasReported { revision, wants_fencing, verdicts } = send(env, report).await?;
         last.revision = revision;
         let is_policy_new = last.wants_fencing.replace(wants_fencing) != Some(wants_fencing);
-        let mut wanted = None;
+        let mut requested_verdict = None;
         for ((mirror, replica), verdict) in observed.iter().zip(&verdicts) {
             end_suspensions(env, *mirror, replica, verdict).await?;
-            if occasion == Occasion::Use(replica.status.disk) {
-                wanted = Some(verdict.clone());
+            if trigger == Occasion::Use(replica.status.disk) {
+                requested_verdict = Some(verdict.clone());
             }
         }
         if is_policy_new || verdicts.contains(&ReplicaVerdict::Obsolete) {
             continue;
         }
-        let is_open = verdicts.contains(&ReplicaVerdict::Unknown)
+        let is_pending = verdicts.contains(&ReplicaVerdict::Unknown)
             || last.seen.iter().any(|status| status.is_request);
-        last.acknowledged = (!is_open).then(Instant::now);
-        return Ok(wanted);
+        last.acknowledged = (!is_pending).then(Instant::now);
+        return Ok(requested_verdict);
     }
     Err(Fault::new(FaultCode::WrongState, "the state of the replicas keeps changing"))
 }
@@ -180,26 +182,30 @@ async fn exchange(
 async fn observe(
     env: &NodeEnv,
     wants_fencing: Option<bool>,
-    occasion: Occasion,
+    trigger: Occasion,
 ) -> Result<Vec<(&dyn Mirror, ObservedReplica)>, StorageError> {
-    let mut all = Vec::new();
+    let mut replicas = Vec::new();
     for mirror in mirrors(env).collect::<Vec<_>>() {
         let mut observed = mirror.observe().await?;
         let mut has_changed = false;
         for ObservedReplica { status, .. } in &observed {
             // Until a master has answered, only a replica that is about to be used changes: it
             // gets fenced, which is the safe choice.
-            let is_wanted =
-                wants_fencing.unwrap_or(status.is_fenced || occasion == Occasion::Use(status.disk));
-            let is_wanted = is_wanted && status.is_primary;
-            if status.is_fenced == is_wanted || status.data == DataState::Diskless {
+            let should_fence =
+                wants_fencing.unwrap_or(status.is_fenced || trigger == Occasion::Use(status.disk));
+            let should_fence = should_fence && status.is_primary;
+            if status.is_fenced == should_fence || status.data == DataState::Diskless {
                 continue;
             }
             has_changed = true;
             // On failure the report shows it as unfenced, which prevents an automatic failover.
-            if let Err(error) = mirror.set_fencing(status.disk, is_wanted).await {
-                let why = disk_fault(&error, "set the fencing policy").one_line();
-                tracing::warn!(disk = %status.disk, why, "a replica has the wrong fencing policy");
+            if let Err(error) = mirror.set_fencing(status.disk, should_fence).await {
+                let reason = disk_fault(&error, "set the fencing policy").one_line();
+                tracing::warn!(
+                    disk = %status.disk,
+                    reason,
+                    "a replica has the wrong fencing policy"
+                );
             }
         }
         if has_changed {
@@ -207,15 +213,15 @@ async fn observe(
         }
         for mut replica in observed {
             let status = &mut replica.status;
-            status.is_request |= occasion == Occasion::Use(status.disk);
+            status.is_request |= trigger == Occasion::Use(status.disk);
             if !status.is_primary || status.data == DataState::Diskless {
                 // This replica cannot write alone, and gets the policy before it can.
                 status.is_fenced = wants_fencing.unwrap_or(true);
             }
-            all.push((mirror, replica));
+            replicas.push((mirror, replica));
         }
     }
-    Ok(all)
+    Ok(replicas)
 }
 
 async fn end_suspensions(
@@ -245,8 +251,8 @@ async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
     tracing::warn!(%instance, "killing a suspended guest whose instance has failed over");
     for hypervisor in env.hypervisors.iter() {
         if let Err(error) = hypervisor.stop(instance, Duration::ZERO.into()).await {
-            let why = guest_fault(&error, "kill the guest").one_line();
-            tracing::debug!(%instance, why, "a suspended guest has not ended yet");
+            let reason = guest_fault(&error, "kill the guest").one_line();
+            tracing::debug!(%instance, reason, "a suspended guest has not ended yet");
         }
     }
 }
@@ -256,8 +262,8 @@ async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicasReported,
     let (sender, answer) = oneshot::channel();
     let sent = env.tasks.get().ok_or_else(stopping)?.spawn_with(move |system| {
         let master = system.actor_ref::<ReportReplicas>(cluster_path());
-        let asked = master.ask(report, REPORT_TIMEOUT);
-        async move { drop(sender.send(asked.await)) }
+        let request = master.ask(report, REPORT_TIMEOUT);
+        async move { drop(sender.send(request.await)) }
     });
     sent.map_err(|_| stopping())?;
     answer.await.map_err(|_| stopping())?.map_err(|error| Fault::from_ask(&error))?

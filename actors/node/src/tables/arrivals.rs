@@ -56,49 +56,51 @@ pub(crate) enum NotExpected {
 pub(crate) struct Arrivals(Mutex<BTreeMap<InstanceUuid, Arrival>>);
 
 impl Arrivals {
-    pub(crate) fn expect(&self, instance: InstanceUuid, arrival: Arrival) {
-        self.with(|awaited| awaited.insert(instance, arrival));
+    pub(crate) fn expect(&self, instance: InstanceUuid, migration: Arrival) {
+        self.with(|migrations| migrations.insert(instance, migration));
     }
 
     /// Stops expecting a guest, because it is gone or its migration has ended.
     pub(crate) fn forget(&self, instance: InstanceUuid) {
-        self.with(|awaited| awaited.remove(&instance));
+        self.with(|migrations| migrations.remove(&instance));
     }
 
     /// Checks that this peer may send this guest.
-    pub(crate) fn check(&self, from: &Peer, coming: &Coming) -> Result<(), NotExpected> {
-        self.with(|awaited| match awaited.get(&coming.instance) {
-            Some(arrival) if arrival.epoch == coming.epoch && from.node == arrival.from.into() => {
+    pub(crate) fn check(&self, from: &Peer, guest: &Coming) -> Result<(), NotExpected> {
+        self.with(|migrations| match migrations.get(&guest.instance) {
+            Some(migration)
+                if migration.epoch == guest.epoch && from.node == migration.from.into() =>
+            {
                 Ok(())
             }
-            _ => Err(NotExpected::Instance(coming.instance)),
+            _ => Err(NotExpected::Instance(guest.instance)),
         })
     }
 
     /// The disks of this guest, if this peer may write them.
-    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<IncomingDisks, NotExpected> {
-        self.check(from, coming)?;
-        let found = self.with(|awaited| awaited.get(&coming.instance)?.disks.clone());
-        found.ok_or(NotExpected::AnyDisk(coming.instance))
+    pub(crate) fn disks(&self, from: &Peer, guest: &Coming) -> Result<IncomingDisks, NotExpected> {
+        self.check(from, guest)?;
+        let found = self.with(|migrations| migrations.get(&guest.instance)?.disks.clone());
+        found.ok_or(NotExpected::AnyDisk(guest.instance))
     }
 
     /// The device whose checksums this peer may ask for.
     pub(crate) fn device(
         &self,
         from: &Peer,
-        coming: &Coming,
+        guest: &Coming,
         disk: DiskUuid,
     ) -> Result<PathBuf, NotExpected> {
-        let device = self.disks(from, coming)?.devices.remove(&disk);
+        let device = self.disks(from, guest)?.devices.remove(&disk);
         device.ok_or(NotExpected::Disk(disk))
     }
 
     /// Claims a migration for a stream. An endpoint accepts only one stream, so the entry is
     /// removed. An entry without an endpoint stays, because post-copy may reconnect.
     pub(crate) fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
-        self.with(|awaited| match awaited.get(&instance)? {
-            again @ Arrival { endpoint: None, .. } => Some(again.clone()),
-            _ => awaited.remove(&instance),
+        self.with(|migrations| match migrations.get(&instance)? {
+            post_copy @ Arrival { endpoint: None, .. } => Some(post_copy.clone()),
+            _ => migrations.remove(&instance),
         })
     }
 
@@ -129,22 +131,22 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_comes_only_from_the_node_and_in_the_epoch_that_were_named() {
+    fn a_guest_is_accepted_only_from_the_named_node_and_epoch() {
         let [from, other] = [1, 2].map(|n| NodeUuid(Uuid::from_u128(n)));
         let instance = InstanceUuid(Uuid::from_u128(3));
         let epoch = RunEpoch(2);
         let hypervisor = HypervisorKind::Fake;
         let endpoint = Some(Endpoint::SharedWorld);
-        let arrivals = Arrivals::default();
-        let coming = Coming { instance, epoch };
-        arrivals.check(&peer(from), &coming).expect_err("it is not awaited yet");
-        arrivals.expect(instance, Arrival { epoch, from, hypervisor, endpoint, disks: None });
-        arrivals.check(&peer(from), &coming).expect("it is awaited");
-        arrivals.disks(&peer(from), &coming).expect_err("its disks are not");
-        arrivals.check(&peer(other), &coming).expect_err("from another node");
-        let older = Coming { epoch: RunEpoch(1), ..coming };
-        arrivals.check(&peer(from), &older).expect_err("an older start");
-        arrivals.forget(instance);
-        arrivals.check(&peer(from), &coming).expect_err("it is not awaited any more");
+        let migrations = Arrivals::default();
+        let guest = Coming { instance, epoch };
+        migrations.check(&peer(from), &guest).expect_err("it is not awaited yet");
+        migrations.expect(instance, Arrival { epoch, from, hypervisor, endpoint, disks: None });
+        migrations.check(&peer(from), &guest).expect("it is awaited");
+        migrations.disks(&peer(from), &guest).expect_err("its disks are not");
+        migrations.check(&peer(other), &guest).expect_err("from another node");
+        let older = Coming { epoch: RunEpoch(1), ..guest };
+        migrations.check(&peer(from), &older).expect_err("an older start");
+        migrations.forget(instance);
+        migrations.check(&peer(from), &guest).expect_err("it is not awaited any more");
     }
 }

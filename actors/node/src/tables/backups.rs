@@ -18,7 +18,7 @@ pub(crate) struct BackupWorks(Mutex<Resting>);
 impl BackupWorks {
     /// Closes the disks that a lost job has left open.
     pub(crate) fn forget(&self, instance: InstanceUuid) {
-        let _lost = self.all().remove(&instance.0);
+        let _operation = self.all().remove(&instance.0);
     }
 
     pub(crate) fn all(&self) -> MutexGuard<'_, Resting> {

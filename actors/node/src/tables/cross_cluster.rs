@@ -33,7 +33,8 @@ impl OffersAbroad {
         &self,
         instance: InstanceUuid,
         secret: &PrivateParams,
-        (config, disks): (ExportConfig, Vec<Volume>),
+        config: ExportConfig,
+        disks: Vec<Volume>,
     ) {
         let offer = secret.reveal(SECRET).map(|secret| {
             Arc::new(Offer { secret_hash: Fingerprint::of(secret.as_bytes()).0, config, disks })
@@ -46,8 +47,8 @@ impl OffersAbroad {
     }
 
     pub(crate) fn check(&self, secret: &str) -> Result<Arc<Offer>, UnknownSecret> {
-        let fits =
+        let matches_secret =
             |offer: &&Arc<Offer>| JoinToken::secret_matches(secret.as_bytes(), &offer.secret_hash);
-        self.all().values().find(fits).cloned().ok_or(UnknownSecret)
+        self.all().values().find(matches_secret).cloned().ok_or(UnknownSecret)
     }
 }

@@ -37,10 +37,11 @@ impl Departures {
         start: impl FnOnce(Departure) -> Work,
     ) -> Result<Option<Progress>, Fault> {
         let instance = call.instance;
-        let parked = self.with(|all| {
-            let leaving =
-                all.get_mut(&instance).filter(|it| it.call == (call.epoch, call.stage))?;
-            Some((leaving.work.take()?, leaving.progress.clone()))
+        let parked = self.with(|migrations| {
+            let migration = migrations
+                .get_mut(&instance)
+                .filter(|migration| migration.call == (call.epoch, call.stage))?;
+            Some((migration.work.take()?, migration.progress.clone()))
         });
         let (mut work, mut progress) = parked.unwrap_or_else(|| self.begin(call, start));
         tokio::select! {
@@ -49,11 +50,11 @@ impl Departures {
                 self.end(instance);
                 return sent.map(|()| None);
             }
-            Ok(()) = progress.wait_for(|it| it.is_behind).map(|it| it.map(drop)) => {}
+            Ok(()) = progress.wait_for(|sent| sent.is_behind).map(|result| result.map(drop)) => {}
             () = tokio::time::sleep(call.report_after.into()) => {}
         }
-        let park = |leaving: &mut Leaving| leaving.work = Some(work);
-        let parked = self.with(|all| all.get_mut(&instance).map(park));
+        let park = |migration: &mut Leaving| migration.work = Some(work);
+        let parked = self.with(|migrations| migrations.get_mut(&instance).map(park));
         parked
             .map(|()| Some(*progress.borrow()))
             .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
@@ -64,32 +65,34 @@ impl Departures {
         call: &InstanceMigrate,
         start: impl FnOnce(Departure) -> Work,
     ) -> (Work, watch::Receiver<Progress>) {
-        let urge = Urge::default();
+        let handle = Urge::default();
         let progress = watch::Sender::new(Progress::default());
         let key = (call.epoch, call.stage);
-        let told = progress.subscribe();
-        let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
-        let departure = Departure {
+        let receiver = progress.subscribe();
+        let migration = Leaving { call: key, progress: receiver.clone(), urge: handle, work: None };
+        let request = Departure {
             instance: call.instance,
             epoch: call.epoch,
             live: call.live,
             with_disks: call.with_disks,
             limits: call.limits,
-            patience: leaving.urge.patience(),
+            patience: migration.urge.patience(),
             progress,
         };
-        self.with(|all| all.insert(call.instance, leaving));
-        (start(departure), told)
+        self.with(|migrations| migrations.insert(call.instance, migration));
+        (start(request), receiver)
     }
 
     /// Cancels a migration, so that the guest stays here. Returns false if there is none.
     pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
-        self.with(|all| all.get(&instance).map(|leaving| leaving.urge.give_up()).is_some())
+        self.with(|migrations| {
+            migrations.get(&instance).map(|migration| migration.urge.give_up()).is_some()
+        })
     }
 
     /// Removes a migration, and drops its future outside the lock.
     pub(crate) fn end(&self, instance: InstanceUuid) {
-        let ended = self.with(|all| all.remove(&instance));
+        let ended = self.with(|migrations| migrations.remove(&instance));
         drop(ended);
     }
 

@@ -45,9 +45,9 @@ pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
 impl Services {
     /// Registers a service. Returns false if the tap device already has one.
     pub(crate) fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, answers| answers.strong_count() > 0);
-        let own = Arc::downgrade(answers);
-        all.entry(index).or_insert_with(|| own.clone()).ptr_eq(&own)
+        let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        services.retain(|_, answers| answers.strong_count() > 0);
+        let added = Arc::downgrade(answers);
+        services.entry(index).or_insert_with(|| added.clone()).ptr_eq(&added)
     }
 }

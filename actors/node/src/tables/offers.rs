@@ -28,8 +28,10 @@ impl Offers {
     }
 
     pub(crate) fn set(&self, disk: DiskUuid, offer: Option<(NodeUuid, PathBuf)>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.remove(&disk);
-        all.extend(offer.map(|offer| (disk, offer)));
+        let mut offers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        offers.remove(&disk);
+        if let Some(offer) = offer {
+            offers.insert(disk, offer);
+        }
     }
 }

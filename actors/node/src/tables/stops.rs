@@ -29,9 +29,9 @@ impl Stops {
     /// Returns the deadline for a stop that may take up to `timeout`.
     pub(crate) fn patience(&self, instance: InstanceUuid, timeout: Duration) -> Patience {
         self.with(|stops| match stops.get(&instance) {
-            Some(urge) => {
-                urge.hurry(timeout);
-                urge.patience()
+            Some(handle) => {
+                handle.hurry(timeout);
+                handle.patience()
             }
             // The caller is not a call of the guest's actor, so nothing can shorten the deadline.
             None => timeout.into(),
@@ -40,7 +40,7 @@ impl Stops {
 
     /// Shortens the deadline to at most `timeout` from now. Returns false if there is no stop.
     pub(crate) fn hurry(&self, instance: InstanceUuid, timeout: Duration) -> bool {
-        self.with(|stops| stops.get(&instance).map(|urge| urge.hurry(timeout)).is_some())
+        self.with(|stops| stops.get(&instance).map(|handle| handle.hurry(timeout)).is_some())
     }
 
     /// Stops waiting for the guest. Returns false if there is no stop.

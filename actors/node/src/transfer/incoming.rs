@@ -59,35 +59,35 @@ enum ReceiveError {
 }
 
 /// Forwards a guest's memory to the hypervisor until the source node has sent everything.
-pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkStream) {
-    let instance = coming.instance;
+pub(crate) async fn receive(env: Arc<NodeEnv>, guest: Coming, mut stream: BulkStream) {
+    let instance = guest.instance;
     // Another stream may have claimed the migration first.
-    let Some(arrival) = env.arrivals.take(instance) else { return };
-    let Some(endpoint) = &arrival.endpoint else { return };
+    let Some(migration) = env.arrivals.take(instance) else { return };
+    let Some(endpoint) = &migration.endpoint else { return };
     let received = hand_on(endpoint, &mut stream).await;
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
     tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
-    if let Some(why) = last_words(&env, &arrival, coming).await {
+    if let Some(reason) = last_words(&env, &migration, guest).await {
         // The reason is for the job log. Without it, the source node still notices the failure.
-        let sent = stream.writer.write(why.into_bytes().into()).await;
+        let sent = stream.writer.write(reason.into_bytes().into()).await;
         if sent.is_ok() {
-            let _known_anyway = stream.writer.finish().await;
+            let _best_effort = stream.writer.finish().await;
         }
     }
 }
 
 /// Connects a post-copy stream to the hypervisor.
-pub(crate) fn receive_pages(env: &NodeEnv, coming: Coming, stream: BulkStream) {
-    let Some(arrival) = env.arrivals.take(coming.instance) else { return };
+pub(crate) fn receive_pages(env: &NodeEnv, guest: Coming, stream: BulkStream) {
+    let Some(migration) = env.arrivals.take(guest.instance) else { return };
     let hypervisors = env.hypervisors.clone();
     Tunnels::of(env).keep_open(async move {
-        let socket = match &arrival.endpoint {
+        let socket = match &migration.endpoint {
             Some(endpoint) => endpoint.open().await?,
             None => {
-                let hypervisor = hypervisors.get(arrival.hypervisor)?;
-                post_copy(&*hypervisor)?.reconnect(coming.instance, coming.epoch).await?
+                let hypervisor = hypervisors.get(migration.hypervisor)?;
+                post_copy(&*hypervisor)?.reconnect(guest.instance, guest.epoch).await?
             }
         };
         tunnel(socket, stream).await
@@ -103,13 +103,13 @@ async fn hand_on(endpoint: &Endpoint, stream: &mut BulkStream) -> Result<(), Rec
 }
 
 /// Returns the hypervisor's error message for a guest that exited instead of accepting its memory.
-async fn last_words(env: &NodeEnv, arrival: &Arrival, coming: Coming) -> Option<String> {
-    let hypervisor = env.hypervisors.get(arrival.hypervisor).ok()?;
-    if !matches!(hypervisor.query(coming.instance).await, Ok(None)) {
+async fn last_words(env: &NodeEnv, migration: &Arrival, guest: Coming) -> Option<String> {
+    let hypervisor = env.hypervisors.get(migration.hypervisor).ok()?;
+    if !matches!(hypervisor.query(guest.instance).await, Ok(None)) {
         return None;
     }
     // There is no guest that could run, so `resume` only fetches the error.
-    let moves = hypervisor.capabilities().live_migration?;
-    let error = moves.resume(coming.instance, coming.epoch).await.err()?;
+    let live_migration = hypervisor.capabilities().live_migration?;
+    let error = live_migration.resume(guest.instance, guest.epoch).await.err()?;
     Some(ErrorChain(&error).to_string())
 }

@@ -45,12 +45,12 @@ pub(crate) async fn send(
     hypervisor: Arc<dyn Hypervisor>,
 ) -> Result<Option<Progress>, Fault> {
     let tunnels = Tunnels::of(env);
-    let start = move |departure: Departure| -> Work {
-        let (opened, way) = oneshot::channel();
-        let passage = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+    let start = move |request: Departure| -> Work {
+        let (opened, connection) = oneshot::channel();
+        let channel = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
         match call.stage {
-            MigrationStage::Send => depart(hypervisor, departure, passage, way).boxed(),
-            _ => finish(hypervisor, departure, passage).boxed(),
+            MigrationStage::Send => depart(hypervisor, request, channel, connection).boxed(),
+            _ => finish(hypervisor, request, channel).boxed(),
         }
     };
     env.departures.advance(call, start).await
@@ -73,19 +73,19 @@ impl Passage for LinkPassage {
             };
             let node = self.call.target;
             let address = &*self.call.target_address;
-            let coming = Coming { instance, epoch: self.call.epoch };
+            let guest = Coming { instance, epoch: self.call.epoch };
             if self.call.limits.post_copy {
-                let opened = self.tunnels.open::<GuestPages>(node, address, coming).await;
+                let opened = self.tunnels.open::<GuestPages>(node, address, guest).await;
                 return opened.map_err(|error| not_sent(&*error));
             }
             let link = self.tunnels.link.as_ref();
-            let stream = connect::<GuestMemory>(link, node, address, &coming).await;
+            let stream = connect::<GuestMemory>(link, node, address, &guest).await;
             let stream = stream.map_err(|error| not_sent(&error))?;
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
             let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(opened) = opened {
                 // The receiver lives as long as this channel, so sending cannot fail.
-                let _carried = opened.send((ours, stream));
+                let _sent = opened.send((ours, stream));
             }
             Ok(theirs)
         }
@@ -96,40 +96,40 @@ impl Passage for LinkPassage {
 /// Runs the last stage of post-copy, which sends the remaining memory.
 async fn finish(
     hypervisor: Arc<dyn Hypervisor>,
-    departure: Departure,
-    passage: LinkPassage,
+    request: Departure,
+    channel: LinkPassage,
 ) -> Result<(), Fault> {
-    let attempted = format!("move instance {} to another node", departure.instance);
-    let sent = async { post_copy(&*hypervisor)?.send_rest(departure, &passage).await };
+    let attempted = format!("move instance {} to another node", request.instance);
+    let sent = async { post_copy(&*hypervisor)?.send_rest(request, &channel).await };
     sent.await.map_err(|error| guest_fault(&error, &attempted))
 }
 
 /// Sends a guest. The stream is finished cleanly only if the hypervisor reports success.
 async fn depart(
     hypervisor: Arc<dyn Hypervisor>,
-    departure: Departure,
-    passage: LinkPassage,
-    way: oneshot::Receiver<(UnixStream, BulkStream)>,
+    request: Departure,
+    channel: LinkPassage,
+    connection: oneshot::Receiver<(UnixStream, BulkStream)>,
 ) -> Result<(), Fault> {
-    let instance = departure.instance;
+    let instance = request.instance;
     let attempted = format!("move instance {instance} to another node");
-    let Some(moves) = hypervisor.capabilities().live_migration else {
+    let Some(migration) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(hypervisor.kind(), &attempted));
     };
-    let tunnels = passage.tunnels.clone();
+    let tunnels = channel.tunnels.clone();
     let (failed, has_failed) = oneshot::channel();
     let migrate = async move {
-        let sent = moves.migrate(departure, &passage).await;
+        let sent = migration.migrate(request, &channel).await;
         // If the hypervisor never opened the channel, dropping it ends the forwarding.
-        drop(passage);
+        drop(channel);
         if sent.is_err() {
-            let _carrying = failed.send(());
+            let _notified = failed.send(());
         }
         sent
     };
     // A hung hypervisor never closes its socket, so stop forwarding soon after a failure.
-    let carry = async move {
-        let too_late = async {
+    let forwarding = async move {
+        let timed_out = async {
             match has_failed.await {
                 Ok(()) => tokio::time::sleep(REASON_TIME_MAX).await,
                 Err(_) => std::future::pending().await,
@@ -137,12 +137,12 @@ async fn depart(
         };
         tokio::select! {
             biased;
-            carried = carry(way) => carried,
-            () = too_late => Ok(None),
+            forwarded = carry(connection) => forwarded,
+            () = timed_out => Ok(None),
         }
     };
-    let (sent, carried) = tokio::join!(migrate, carry);
-    match (sent, carried) {
+    let (sent, forwarded) = tokio::join!(migrate, forwarding);
+    match (sent, forwarded) {
         (Ok(()), Ok(stream)) => {
             // Finish in the background: the guest is paused, and the acknowledgement may be
             // delayed. The target node waits for the data anyway.
@@ -151,17 +151,17 @@ async fn depart(
             }
             Ok(())
         }
-        (Ok(()), Err(why)) => {
+        (Ok(()), Err(error)) => {
             // The master asks the target node, which will report that the guest has not arrived.
-            tracing::warn!(%instance, %why, "not all of a guest's memory was sent");
+            tracing::warn!(%instance, %error, "not all of a guest's memory was sent");
             Ok(())
         }
         (Err(error), _) if error.code() == FaultCode::Canceled => {
             Err(Fault::new(error.code(), error.to_string()))
         }
-        (Err(error), carried) => {
+        (Err(error), forwarded) => {
             let mut fault = guest_fault(&error, &attempted);
-            fault.chain.extend(carried.err().map(|error| error.to_string()));
+            fault.chain.extend(forwarded.err().map(|error| error.to_string()));
             Err(fault)
         }
     }
@@ -183,17 +183,17 @@ enum CarryError {
 
 /// Forwards the hypervisor's output to the other node until the hypervisor closes its socket.
 async fn carry(
-    way: oneshot::Receiver<(UnixStream, BulkStream)>,
+    connection: oneshot::Receiver<(UnixStream, BulkStream)>,
 ) -> Result<Option<BulkStream>, CarryError> {
-    let Ok((mut socket, mut stream)) = way.await else { return Ok(None) };
+    let Ok((mut socket, mut stream)) = connection.await else { return Ok(None) };
     loop {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        match socket.read_buf(&mut piece).await {
+        let mut chunk = Vec::with_capacity(PIECE_BYTES);
+        match socket.read_buf(&mut chunk).await {
             Ok(0) => return Ok(Some(stream)),
             Ok(_) => {}
             Err(error) => return Err(CarryError::Read(error)),
         }
-        if let Err(error) = stream.writer.write(piece.into()).await {
+        if let Err(error) = stream.writer.write(chunk.into()).await {
             // Close the socket first, so that the hypervisor notices the failure at once.
             drop(socket);
             let reason = tokio::time::timeout(REASON_TIME_MAX, reason(stream)).await;
@@ -209,12 +209,12 @@ async fn carry(
 
 /// Reads the other node's reason for closing the stream.
 async fn reason(mut stream: BulkStream) -> String {
-    let mut said = Vec::new();
+    let mut message = Vec::new();
     while let Ok(Some(bytes)) = stream.reader.read().await
-        && said.len() < REASON_BYTES_MAX
+        && message.len() < REASON_BYTES_MAX
     {
-        said.extend_from_slice(&bytes);
+        message.extend_from_slice(&bytes);
     }
-    said.truncate(REASON_BYTES_MAX);
-    String::from_utf8_lossy(&said).into_owned()
+    message.truncate(REASON_BYTES_MAX);
+    String::from_utf8_lossy(&message).into_owned()
 }

@@ -26,24 +26,24 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 /// close.
 pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
     let BulkStream { mut writer, mut reader } = stream;
-    let (mut from, mut to) = socket.split();
+    let (mut socket_reader, mut socket_writer) = socket.split();
     let outward = async {
         loop {
-            let mut piece = Vec::with_capacity(PIECE_BYTES);
-            if from.read_buf(&mut piece).await? == 0 {
+            let mut chunk = Vec::with_capacity(PIECE_BYTES);
+            if socket_reader.read_buf(&mut chunk).await? == 0 {
                 return Ok(writer.finish().await?);
             }
-            writer.write(piece.into()).await?;
+            writer.write(chunk.into()).await?;
         }
     };
     let inward = async {
         // Either direction may be idle indefinitely.
         while let Some(bytes) = reader.wait().await? {
-            to.write_all(&bytes).await?;
+            socket_writer.write_all(&bytes).await?;
         }
         Ok(())
     };
-    tokio::select! { biased; ended = inward => ended, ended = outward => ended }
+    tokio::select! { biased; result = inward => result, result = outward => result }
 }
 
 /// Opens tunnels, and keeps them running in the background.
@@ -79,9 +79,9 @@ impl Tunnels {
         &self,
         node: NodeUuid,
         address: &str,
-        coming: Coming,
+        guest: Coming,
     ) -> Result<UnixStream, Failure> {
-        let stream = connect::<Kind>(self.link.as_ref(), node, address, &coming).await?;
+        let stream = connect::<Kind>(self.link.as_ref(), node, address, &guest).await?;
         let (ours, theirs) = UnixStream::pair()?;
         // A tokio socket is tied to the thread that registered it, so register it again in the
         // task.
@@ -93,6 +93,7 @@ impl Tunnels {
 
 /// Returns the hypervisor's post-copy support, or `Unsupported`.
 pub(crate) fn post_copy(hypervisor: &dyn Hypervisor) -> Result<&dyn PostCopy, HvError> {
-    let found = hypervisor.capabilities().live_migration.and_then(|moves| moves.post_copy());
+    let found =
+        hypervisor.capabilities().live_migration.and_then(|migration| migration.post_copy());
     found.ok_or(HvError::Unsupported { kind: hypervisor.kind(), what: "migrate with post-copy" })
 }

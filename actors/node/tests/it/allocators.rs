@@ -15,7 +15,7 @@ use crate::real::Agent;
 
 fn put(state_dir: &Path, name: &str, text: &str) {
     let path = state_dir.join("iallocators").join(name);
-    std::fs::create_dir_all(path.parent().expect("below one")).expect("made");
+    std::fs::create_dir_all(path.parent().expect("a parent")).expect("created");
     std::fs::write(&path, text).expect("written");
     std::fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("set");
 }
@@ -39,8 +39,8 @@ async fn a_program_gets_its_request_in_a_file_and_then_its_options() {
     put(dir.path(), "echo", "#!/bin/sh\nstat -c %a \"$1\"; cat \"$1\"; shift; echo \" $*\"\n");
     put(dir.path(), "keep", "#!/bin/sh\necho \"$1\"\n");
     put(dir.path(), "fail", "#!/bin/sh\necho half; echo full >&2; exit 3\n");
-    let none = |_: &_| (HypervisorRegistry::new(), StorageRegistry::new());
-    let agent = Agent::start(dir.path(), 1, &Leader::default(), none).await;
+    let no_backends = |_: &_| (HypervisorRegistry::new(), StorageRegistry::new());
+    let agent = Agent::start(dir.path(), 1, &Leader::default(), no_backends).await;
 
     let answer = "600\n{\"version\": 2} --rack=7 --fast\n".to_owned();
     assert_eq!(ask(&agent, "echo", &["--rack=7", "--fast"]).await, Fact::Allocator { answer });

@@ -11,20 +11,21 @@ use crate::bench::*;
 use crate::every_call::prepare_repository;
 
 #[test]
-fn a_restore_does_not_continue_that_of_a_lost_job() {
+fn a_restore_does_not_resume_a_lost_jobs_restore() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
-        let disk = disk(&bench);
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
+        let disk = disk(&fixture);
         let call = |work, action, time| NodeBackup {
             work: Uuid::from_u128(work),
             action,
             report_after: Some(Millis(time)),
-            ..prepare_repository(&bench)
+            ..prepare_repository(&fixture)
         };
-        let fill = |byte| std::fs::write(bench.disk_path(), vec![byte; 1 << 20]).expect("written");
+        let fill =
+            |byte| std::fs::write(fixture.disk_path(), vec![byte; 1 << 20]).expect("written");
         node.done(&message(1, new_disk(&disk))).await;
-        node.done(&message(2, prepare_repository(&bench))).await;
+        node.done(&message(2, prepare_repository(&fixture))).await;
         fill(1);
         let new = NewBackup {
             id: BackupId(1),
@@ -47,6 +48,6 @@ fn a_restore_does_not_continue_that_of_a_lost_job() {
         node.done(&message(4, call(2, restore.clone(), 0))).await;
         fill(2);
         node.done(&message(5, call(3, restore, 60_000))).await;
-        assert!(std::fs::read(bench.disk_path()).expect("read") == vec![1; 1 << 20]);
+        assert!(std::fs::read(fixture.disk_path()).expect("read") == vec![1; 1 << 20]);
     });
 }

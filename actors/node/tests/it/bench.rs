@@ -129,8 +129,8 @@ impl Bench {
             .expect("the leader");
         let config = self.config(&platform, crash(sim.clone()));
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let side = NodeSide::start(&system, config, journal).await.expect("starts");
-        Node { system, side, sim }
+        let node_agent = NodeSide::start(&system, config, journal).await.expect("starts");
+        Node { system, side: node_agent, sim }
     }
 
     fn config(&self, platform: &Platform, crash_points: CrashPoints) -> NodeConfig {
@@ -191,8 +191,8 @@ impl Node {
         message: &CallNode,
     ) -> Result<Result<CallOutcome, Fault>, AskError> {
         let path = message.call.target().path(NODE);
-        let asked = self.system.actor_ref::<CallNode>(path);
-        asked.ask(message.clone(), message.call.timeout()).await
+        let actor = self.system.actor_ref::<CallNode>(path);
+        actor.ask(message.clone(), message.call.timeout()).await
     }
 
     /// Sends a call that must succeed.
@@ -211,8 +211,8 @@ impl Node {
         path: gantry_wire::ActorPath,
         message: M,
     ) -> M::Reply {
-        let asked = self.system.actor_ref::<M>(path);
-        asked.ask(message, Duration::from_secs(60)).await.expect("answered")
+        let actor = self.system.actor_ref::<M>(path);
+        actor.ask(message, Duration::from_secs(60)).await.expect("answered")
     }
 
     /// Crashes the agent. Its guests keep running.
@@ -225,9 +225,9 @@ impl Node {
 }
 
 /// Waits for a condition, for at most an hour of simulated time.
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..36_000 {
-        if holds() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -274,7 +274,7 @@ impl Membership for FakeMembership {
     }
 
     fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        *self.believed.lock().expect("no panic inside") = bundle.to_owned();
+        *self.believed.lock().expect("not poisoned") = bundle.to_owned();
         async { Ok(()) }.boxed()
     }
 
@@ -325,13 +325,13 @@ pub(crate) struct Picture {
 pub(crate) struct Leader(pub(crate) Arc<Mutex<Picture>>);
 
 impl Leader {
-    pub(crate) fn see<T>(&self, look: impl FnOnce(&mut Picture) -> T) -> T {
-        look(&mut self.0.lock().expect("no panic inside"))
+    pub(crate) fn see<T>(&self, access: impl FnOnce(&mut Picture) -> T) -> T {
+        access(&mut self.0.lock().expect("not poisoned"))
     }
 
     /// The epoch of a guest in the observed state.
     pub(crate) fn epoch(&self, instance: InstanceUuid) -> Option<RunEpoch> {
-        self.see(|picture| picture.guests.get(&instance).map(|report| report.epoch))
+        self.see(|state| state.guests.get(&instance).map(|report| report.epoch))
     }
 }
 
@@ -355,7 +355,7 @@ impl Handler<Report> for Leader {
         _: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
-        let ack = self.see(|picture| picture.take(report));
+        let ack = self.see(|state| state.take(report));
         reply.send(Ok(ack));
     }
 }
@@ -383,7 +383,7 @@ impl Handler<ConfirmMaster> for Leader {
         reply: Reply<Result<NodeName, Fault>>,
         _: &mut Context<Self>,
     ) {
-        reply.send(if self.see(|picture| picture.leads) {
+        reply.send(if self.see(|state| state.leads) {
             Ok(NodeName::new("node9.example").expect("valid"))
         } else {
             Err(Fault::new(FaultCode::NotMaster, "no quorum"))
@@ -399,10 +399,10 @@ impl Handler<ReportLocal> for Leader {
         _: &mut Context<Self>,
     ) {
         assert_eq!(report.node, NODE);
-        reply.send(Ok(self.see(|picture| {
-            picture.acts = report.acts;
+        reply.send(Ok(self.see(|state| {
+            state.acts = report.acts;
             let mut left = report.known;
-            left.retain(|(instance, _)| picture.elsewhere.contains(instance));
+            left.retain(|(instance, _)| state.elsewhere.contains(instance));
             LocalReported { reign: ReignId(9), left }
         })));
     }
@@ -420,7 +420,8 @@ impl Picture {
                     self.boot = Some(report.boot);
                     self.unreadable = unreadable.clone();
                     self.info = info.clone();
-                    self.guests = guests.iter().map(|g| (g.instance, g.clone())).collect();
+                    self.guests =
+                        guests.iter().map(|guest| (guest.instance, guest.clone())).collect();
                 }
                 _ if !known => return ReportAck::Full,
                 _ if number > self.next => break,
@@ -458,9 +459,9 @@ pub(crate) fn sent_again(message: &CallNode) -> CallNode {
     CallNode { reign: message.reign.next(), attempt: message.attempt.next(), ..message.clone() }
 }
 
-pub(crate) fn disk(bench: &Bench) -> Volume {
-    let path = bench.disk_path().to_str().expect("plain").to_owned();
-    let location = match bench.template {
+pub(crate) fn disk(fixture: &Bench) -> Volume {
+    let path = fixture.disk_path().to_str().expect("plain").to_owned();
+    let location = match fixture.template {
         DiskTemplate::File => DiskLocation::File { path },
         DiskTemplate::SharedFile => DiskLocation::SharedFile { path },
         DiskTemplate::Fake => DiskLocation::Fake,
@@ -480,8 +481,8 @@ pub(crate) fn disk(bench: &Bench) -> Volume {
 }
 
 /// The same disk, larger.
-pub(crate) fn grown(bench: &Bench) -> Volume {
-    Volume { size: MiB(3), ..disk(bench) }
+pub(crate) fn grown(fixture: &Bench) -> Volume {
+    Volume { size: MiB(3), ..disk(fixture) }
 }
 
 /// A mirrored disk with one replica on this node.
@@ -562,8 +563,8 @@ pub(crate) fn hooks(phase: HookPhase) -> NodeRunHooks {
 }
 
 /// A call that renames `<path>.old` to the instance's disk.
-pub(crate) fn rename(bench: &Bench) -> DiskRename {
-    let disk = disk(bench);
+pub(crate) fn rename(fixture: &Bench) -> DiskRename {
+    let disk = disk(fixture);
     let old = |path: &String| format!("{path}.old");
     let from = match &disk.location {
         DiskLocation::File { path } => DiskLocation::File { path: old(path) },

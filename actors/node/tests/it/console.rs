@@ -36,8 +36,8 @@ async fn write(node: &Node, keys: &[u8]) -> Result<(), FaultCode> {
 #[test]
 fn output_is_read_by_offset_and_input_reaches_the_guest() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "GANTRY-GUEST UP boot=1").await;
         write(&node, b"r").await.expect("written");
@@ -46,29 +46,29 @@ fn output_is_read_by_offset_and_input_reaches_the_guest() {
 }
 
 #[test]
-fn a_reader_waits_no_longer_than_it_said() {
+fn a_reader_waits_no_longer_than_its_timeout() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "boot=1").await;
         let offset = offset + read(&node, offset, 1_000).await.bytes.len() as u64;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let nothing = read(&node, offset, 5_000).await;
         assert_eq!(nothing, ConsoleChunk { offset, bytes: Vec::new(), closed: false });
-        let took = begun.elapsed();
+        let took = started_at.elapsed();
         assert!(took >= Duration::from_secs(5) && took < Duration::from_secs(6), "{took:?}");
     });
 }
 
 #[test]
-fn a_waiting_reader_does_not_hold_up_a_call_and_learns_the_end() {
+fn a_waiting_reader_does_not_block_a_call_and_sees_the_console_close() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let mut offset = 0;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let end = async {
             loop {
                 let chunk = read(&node, offset, 30_000).await;
@@ -80,15 +80,15 @@ fn a_waiting_reader_does_not_hold_up_a_call_and_learns_the_end() {
         };
         let stop = message(2, stop(0));
         tokio::join!(end, node.done(&stop));
-        assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+        assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
     });
 }
 
 #[test]
-fn what_a_guest_said_last_is_read_after_its_end() {
+fn a_guests_last_output_is_readable_after_it_exits() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         read_until(&node, 0, "boot=1").await;
         node.done(&message(2, stop(0))).await;
@@ -98,10 +98,10 @@ fn what_a_guest_said_last_is_read_after_its_end() {
 }
 
 #[test]
-fn the_count_goes_on_over_a_new_start() {
+fn offsets_continue_across_a_restart_of_the_guest() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let offset = read_until(&node, 0, "boot=1").await;
         node.done(&message(2, stop(0))).await;
@@ -113,8 +113,8 @@ fn the_count_goes_on_over_a_new_start() {
 #[test]
 fn a_guest_that_does_not_run_has_a_closed_console() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let chunk = read(&node, 0, 30_000).await;
         assert_eq!(chunk, ConsoleChunk { offset: 0, bytes: Vec::new(), closed: true });
         assert_eq!(write(&node, b"x").await, Err(FaultCode::WrongState));
@@ -124,8 +124,8 @@ fn a_guest_that_does_not_run_has_a_closed_console() {
 #[test]
 fn too_much_input_at_once_is_refused() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         assert_eq!(write(&node, &[b'x'; 16 * 1024 + 1]).await, Err(FaultCode::WrongInput));
     });

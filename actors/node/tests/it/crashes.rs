@@ -26,10 +26,10 @@ use crate::bench::{
 };
 use crate::every_call::every_call;
 
-async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
-    let spec = GuestSpec { disks: vec![disk(bench)], ..spec(1) };
+async fn start_and_grow(fixture: &Bench, node: &Node, grown: &Volume) {
+    let spec = GuestSpec { disks: vec![disk(fixture)], ..spec(1) };
     let calls: [NodeCall; 3] = [
-        new_disk(&disk(bench)).into(),
+        new_disk(&disk(fixture)).into(),
         InstanceStart { spec, paused: false }.into(),
         DiskGrow { disk: grown.clone() }.into(),
     ];
@@ -40,16 +40,17 @@ async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
     }
 }
 
-async fn with_disk_and_guest(bench: &Bench, node: &Node) {
-    node.done(&message(0, new_disk(&disk(bench)))).await;
+async fn with_disk_and_guest(fixture: &Bench, node: &Node) {
+    node.done(&message(0, new_disk(&disk(fixture)))).await;
     node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
 }
 
 /// Creates an empty disk, and a source disk with an image.
-async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
-    let image = bench.image().display().to_string();
+async fn with_original(fixture: &Bench, node: &Node, from: &Volume) {
+    let image = fixture.image().display().to_string();
     let write = DiskWriteImage { disk: from.clone(), image };
-    let calls: [NodeCall; 3] = [new_disk(&disk(bench)).into(), new_disk(from).into(), write.into()];
+    let calls: [NodeCall; 3] =
+        [new_disk(&disk(fixture)).into(), new_disk(from).into(), write.into()];
     for (op_idx, call) in (0..).zip(calls) {
         let mut message = message(0, call);
         message.step.op_idx = op_idx;
@@ -58,8 +59,8 @@ async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
 }
 
 /// Sets up the guests and disks so that the call has something to do.
-async fn prepare(bench: &Bench, call: &NodeCall) {
-    let node = bench.boot().await;
+async fn prepare(fixture: &Bench, call: &NodeCall) {
+    let node = fixture.boot().await;
     match call {
         NodeCall::DiskRemove(_)
         | NodeCall::DiskWriteImage(_)
@@ -69,29 +70,29 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::InstanceSnapshot(_)
         | NodeCall::InstanceDump(_)
         | NodeCall::DiskFetch(_) => {
-            node.done(&message(0, new_disk(&disk(bench)))).await;
+            node.done(&message(0, new_disk(&disk(fixture)))).await;
         }
         NodeCall::DiskRename(call) => {
-            let old = Volume { location: call.from.clone(), ..disk(bench) };
+            let old = Volume { location: call.from.clone(), ..disk(fixture) };
             node.done(&message(0, new_disk(&old))).await;
         }
-        NodeCall::InstanceResizeDisk(call) => start_and_grow(bench, &node, &call.disk).await,
-        NodeCall::InstanceHotplug(_) => with_disk_and_guest(bench, &node).await,
+        NodeCall::InstanceResizeDisk(call) => start_and_grow(fixture, &node, &call.disk).await,
+        NodeCall::InstanceHotplug(_) => with_disk_and_guest(fixture, &node).await,
         NodeCall::DiskSetRole(_)
         | NodeCall::DiskAwaitSync(_)
         | NodeCall::DiskChangeReplica(_)
         | NodeCall::DiskActivate(_) => {
-            FakeStorage::mirrored(&bench.store, "node2")
+            FakeStorage::mirrored(&fixture.store, "node2")
                 .create(&new_disk(&replica()))
                 .await
                 .expect("made");
             node.done(&message(0, new_disk(&replica()))).await;
         }
-        NodeCall::DiskCopy(call) => with_original(bench, &node, &call.from).await,
+        NodeCall::DiskCopy(call) => with_original(fixture, &node, &call.from).await,
         NodeCall::DiskWipe(_) => {
-            node.done(&message(0, new_disk(&disk(bench)))).await;
-            let image = bench.image().display().to_string();
-            let write = message(0, DiskWriteImage { disk: disk(bench), image });
+            node.done(&message(0, new_disk(&disk(fixture)))).await;
+            let image = fixture.image().display().to_string();
+            let write = message(0, DiskWriteImage { disk: disk(fixture), image });
             node.done(&CallNode { step: other_step(), ..write }).await;
         }
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {
@@ -99,10 +100,13 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.done(&message(0, start(1))).await;
-            FakeHypervisor::new(&bench.world, "node2").accept(&spec(2), &[]).await.expect("taken");
+            FakeHypervisor::new(&fixture.world, "node2")
+                .accept(&spec(2), &[])
+                .await
+                .expect("taken");
             if matches!(call, NodeCall::InstanceResume(_)) {
                 node.done(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
-                assert_eq!(executing(bench).await, [("node1", false), ("node2", false)]);
+                assert_eq!(executing(fixture).await, [("node1", false), ("node2", false)]);
             }
         }
         NodeCall::DiskCreate(_)
@@ -124,13 +128,13 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodeReportReplicas(_)
         | NodeCall::StorageModify(_)
         | NodeCall::StorageRepair(_) => {}
-        NodeCall::NodeRunHooks(_) => bench.scripts.put("instance-start-post.d", "10-log", None),
+        NodeCall::NodeRunHooks(_) => fixture.scripts.put("instance-start-post.d", "10-log", None),
     }
     node.crash().await;
 }
 
 /// Asserts that the call's effect has happened exactly once.
-async fn assert_effect(bench: &Bench, call: &NodeCall) {
+async fn assert_effect(fixture: &Bench, call: &NodeCall) {
     match call {
         NodeCall::DiskCreate(_)
         | NodeCall::DiskRemove(_)
@@ -140,30 +144,30 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskCopy(_)
         | NodeCall::DiskOffer(_)
         | NodeCall::DiskFetch(_)
-        | NodeCall::DiskGrow(_) => assert_disk(bench, call).await,
-        NodeCall::DiskSetRole(call) => assert_replica(bench, call.role).await,
+        | NodeCall::DiskGrow(_) => assert_disk(fixture, call).await,
+        NodeCall::DiskSetRole(call) => assert_replica(fixture, call.role).await,
         NodeCall::DiskAwaitSync(_) | NodeCall::DiskChangeReplica(_) => {
-            assert_replica(bench, MirrorRole::Secondary).await;
+            assert_replica(fixture, MirrorRole::Secondary).await;
         }
-        NodeCall::DiskActivate(_) => assert_replica(bench, MirrorRole::Primary).await,
+        NodeCall::DiskActivate(_) => assert_replica(fixture, MirrorRole::Primary).await,
         NodeCall::InstanceStart(_) | NodeCall::InstanceReboot(_) => {
-            assert_eq!(bench.running().await, [RunEpoch(1)]);
+            assert_eq!(fixture.running().await, [RunEpoch(1)]);
         }
         NodeCall::InstanceResizeDisk(call) => {
-            let guests = bench.world.running().await.expect("readable");
+            let guests = fixture.world.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [call.disk.size]);
         }
         NodeCall::InstanceHotplug(_) => {
-            let guests = bench.world.running().await.expect("readable");
-            assert_eq!(guests[0].disk_sizes, [disk(bench).size]);
+            let guests = fixture.world.running().await.expect("readable");
+            assert_eq!(guests[0].disk_sizes, [disk(fixture).size]);
         }
         NodeCall::NodeImage(call) => {
-            let files = std::fs::read_dir(bench.dir.path().join("image-store")).expect("there");
-            let names: Vec<_> = files.map(|it| it.expect("listed").file_name()).collect();
+            let files = std::fs::read_dir(fixture.dir.path().join("image-store")).expect("there");
+            let names: Vec<_> = files.map(|entry| entry.expect("listed").file_name()).collect();
             assert_eq!(names, [format!("{}.raw", call.image).as_str()]);
         }
-        NodeCall::NodeBackup(_) => assert!(bench.dir.path().join("backups/repository").is_file()),
-        NodeCall::NodeExport(_) => assert!(bench.dir.path().join("export/.new").is_dir()),
+        NodeCall::NodeBackup(_) => assert!(fixture.dir.path().join("backups/repository").is_file()),
+        NodeCall::NodeExport(_) => assert!(fixture.dir.path().join("export/.new").is_dir()),
         NodeCall::InstanceRunOsScript(_)
         | NodeCall::InstanceRunHelper(_)
         | NodeCall::InstanceDump(_)
@@ -171,34 +175,34 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodePowerCycle(_) => {
             unreachable!("they have no effect here")
         }
-        NodeCall::InstanceStop(_) => assert_eq!(bench.running().await, []),
-        NodeCall::InstanceCapture(_) => assert_eq!(executing(bench).await, [("node1", true)]),
-        NodeCall::InstanceAccept(_) => assert_eq!(executing(bench).await, [("node1", false)]),
+        NodeCall::InstanceStop(_) => assert_eq!(fixture.running().await, []),
+        NodeCall::InstanceCapture(_) => assert_eq!(executing(fixture).await, [("node1", true)]),
+        NodeCall::InstanceAccept(_) => assert_eq!(executing(fixture).await, [("node1", false)]),
         NodeCall::InstanceMigrate(_) => {
-            assert_eq!(executing(bench).await, [("node1", false), ("node2", false)]);
+            assert_eq!(executing(fixture).await, [("node1", false), ("node2", false)]);
         }
         NodeCall::InstanceResume(_) => {
-            assert_eq!(executing(bench).await, [("node1", true), ("node2", false)]);
+            assert_eq!(executing(fixture).await, [("node1", true), ("node2", false)]);
         }
         NodeCall::InstanceSnapshot(call) => {
-            let base = bench.disk_path().ancestors().nth(2).expect("is deep").join(".snapshots");
+            let base = fixture.disk_path().ancestors().nth(2).expect("is deep").join(".snapshots");
             assert!(base.join(format!("{}/{}", call.disks[0].uuid, call.snapshot)).is_file());
         }
         // The fake hypervisor copies nothing. The process tests cover this with real daemons.
         NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
-        NodeCall::NodeLeave(_) => assert_eq!(bench.membership.times_forgotten(), 1),
+        NodeCall::NodeLeave(_) => assert_eq!(fixture.membership.times_forgotten(), 1),
         NodeCall::NodeTrust(call) => {
-            assert_eq!(*bench.membership.believed.lock().expect("no panic inside"), call.bundle);
+            assert_eq!(*fixture.membership.believed.lock().expect("not poisoned"), call.bundle);
         }
-        NodeCall::NodeRenewCertificate(_) => assert_eq!(bench.membership.times_renewed(), 1),
+        NodeCall::NodeRenewCertificate(_) => assert_eq!(fixture.membership.times_renewed(), 1),
         NodeCall::DiskFence(_) | NodeCall::NodeReportReplicas(_) => {}
-        NodeCall::NodeOob(_) => assert_eq!(bench.management.power(), (true, 1)),
-        NodeCall::NodeRunHooks(_) => assert_eq!(bench.scripts.runs().len(), 1),
+        NodeCall::NodeOob(_) => assert_eq!(fixture.management.power(), (true, 1)),
+        NodeCall::NodeRunHooks(_) => assert_eq!(fixture.scripts.runs().len(), 1),
         NodeCall::StorageModify(_) | NodeCall::StorageRepair(_) => {
             unreachable!("there is no LVM here")
         }
     }
-    bench.assert_no_violation().await;
+    fixture.assert_no_violation().await;
 }
 
 /// A setup step of the same job, distinct from the step under test.
@@ -207,15 +211,15 @@ fn other_step() -> StepId {
 }
 
 /// The node of each guest, and whether the guest is executing.
-async fn executing(bench: &Bench) -> Vec<(&'static str, bool)> {
-    let found = bench.world.running().await.expect("readable").into_iter();
+async fn executing(fixture: &Bench) -> Vec<(&'static str, bool)> {
+    let found = fixture.world.running().await.expect("readable").into_iter();
     let named =
         found.map(|guest| (if guest.node == "node1" { "node1" } else { "node2" }, guest.executes));
     named.collect()
 }
 
-async fn assert_replica(bench: &Bench, role: MirrorRole) {
-    let disks = bench.store.disks().await.expect("readable");
+async fn assert_replica(fixture: &Bench, role: MirrorRole) {
+    let disks = fixture.store.disks().await.expect("readable");
     let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.replica);
     assert_eq!(
         found,
@@ -223,19 +227,20 @@ async fn assert_replica(bench: &Bench, role: MirrorRole) {
     );
 }
 
-async fn assert_disk(bench: &Bench, call: &NodeCall) {
+async fn assert_disk(fixture: &Bench, call: &NodeCall) {
     let gone = matches!(call, NodeCall::DiskRemove(_));
     let imaged = matches!(call, NodeCall::DiskWriteImage(_) | NodeCall::DiskCopy(_));
     let size = match call {
         NodeCall::DiskGrow(call) => call.disk.size,
-        _ => disk(bench).size,
+        _ => disk(fixture).size,
     };
-    if bench.template == DiskTemplate::Fake {
-        let disks = bench.store.disks().await.expect("readable");
-        let found: Vec<_> = disks.iter().map(|d| (d.whole, d.image.is_some(), d.size)).collect();
+    if fixture.template == DiskTemplate::Fake {
+        let disks = fixture.store.disks().await.expect("readable");
+        let found: Vec<_> =
+            disks.iter().map(|disk| (disk.whole, disk.image.is_some(), disk.size)).collect();
         return assert_eq!(found, if gone { vec![] } else { vec![(true, imaged, size)] });
     }
-    let path = bench.disk_path();
+    let path = fixture.disk_path();
     if gone {
         return assert!(!path.exists());
     }
@@ -245,8 +250,8 @@ async fn assert_disk(bench: &Bench, call: &NodeCall) {
 }
 
 async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) {
-    let bench = Bench { template, ..Bench::new() };
-    let call = every_call(&bench).swap_remove(call);
+    let fixture = Bench { template, ..Bench::new() };
+    let call = every_call(&fixture).swap_remove(call);
     if matches!(
         call,
         NodeCall::DiskCopy(_) | NodeCall::DiskOffer(_) | NodeCall::InstanceSnapshot(_)
@@ -254,22 +259,22 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     {
         return;
     }
-    prepare(&bench, &call).await;
+    prepare(&fixture, &call).await;
     let first = message(1, call.clone());
     if matches!(call, NodeCall::NodePowerCycle(_)) {
         // This call is not journaled. Its boot ID is outdated, as after a reset, so nothing
         // happens.
-        let answer = bench.boot().await.call(&first).await.expect("answered");
+        let answer = fixture.boot().await.call(&first).await.expect("answered");
         return assert_eq!(answer.expect("done").notes, ["the machine has booted since"]);
     }
     let spec = CrashSpec { call: call.wire_name(), at };
 
-    let node = bench.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
+    let node = fixture.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
     let lost = node.call(&first).await.expect_err("the agent died");
     assert!(matches!(lost, AskError::Unknown(_)), "{lost:?}");
     node.crash().await;
 
-    let node = bench.boot().await;
+    let node = fixture.boot().await;
     let again = sent_again(&first);
     let answer = node.call(&again).await.expect("answered");
     // Gantry cannot tell what an interrupted script has done, so it does not run it again.
@@ -277,7 +282,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     if lost && matches!(call, NodeCall::NodeRunHooks(_)) {
         let code = answer.clone().expect_err("not known").code;
         assert_eq!(code, FaultCode::OutcomeUnknown);
-        let n_runs = bench.scripts.runs().len();
+        let n_runs = fixture.scripts.runs().len();
         assert_eq!(n_runs, usize::from(at == CrashAt::AfterEffect));
     } else if matches!(call, NodeCall::NodeRunRestricted(_)) {
         let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::Forbidden };
@@ -289,7 +294,7 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
         let fault = answer.clone().expect_err("it does not shut down");
         let expected = if lost { "interrupted by a restart" } else { "did not shut down" };
         assert!(format!("{fault:?}").contains(expected), "{fault:?}");
-        assert_eq!(bench.running().await, []);
+        assert_eq!(fixture.running().await, []);
     } else if matches!(call, NodeCall::DiskFetch(_) | NodeCall::InstanceDump(_)) {
         answer.clone().expect_err("nothing is offered");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
@@ -297,11 +302,11 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
         assert_eq!(fault.code, FaultCode::EnvironmentError);
     } else {
         answer.clone().expect("done");
-        assert_effect(&bench, &call).await;
+        assert_effect(&fixture, &call).await;
     }
     // A third send gets the recorded answer.
     assert_eq!(node.call(&again).await.expect("answered"), answer);
-    bench.assert_no_violation().await;
+    fixture.assert_no_violation().await;
     assert_result_is_known(&node, &again, &answer).await;
 }
 
@@ -390,34 +395,36 @@ fn hang_at<E: PartialEq + Copy + Send + Sync + 'static>(
     effect: E,
     point: CrashPoint,
 ) -> CrashHook<E> {
-    Arc::new(move |e, p| if (e, p) == (effect, point) { Verdict::Hang } else { Verdict::Go })
+    Arc::new(move |current_effect, current_point| {
+        if (current_effect, current_point) == (effect, point) { Verdict::Hang } else { Verdict::Go }
+    })
 }
 
 #[test]
-fn a_start_that_died_inside_the_hypervisor_is_found_out() {
+fn a_start_that_crashed_inside_the_hypervisor_is_recovered() {
     for effect in [FakeEffect::Create, FakeEffect::Begin] {
         for point in [CrashPoint::BeforeEffect, CrashPoint::AfterEffect] {
             simulate(async move {
-                let bench = Bench::new();
-                let node = bench.boot().await;
+                let fixture = Bench::new();
+                let node = fixture.boot().await;
                 let call = message(1, start(1));
-                bench.world.injector().set_crash_hook(Some(hang_at(effect, point)));
-                let asked = node.call(&call);
-                let hangs = tokio::time::timeout(Duration::from_secs(5), asked).await;
+                fixture.world.injector().set_crash_hook(Some(hang_at(effect, point)));
+                let pending = node.call(&call);
+                let hangs = tokio::time::timeout(Duration::from_secs(5), pending).await;
                 hangs.expect_err("it hangs");
-                bench.world.injector().set_crash_hook(None);
+                fixture.world.injector().set_crash_hook(None);
                 node.crash().await;
-                let node = bench.boot().await;
+                let node = fixture.boot().await;
                 node.done(&sent_again(&call)).await;
-                assert_eq!(bench.running().await, [RunEpoch(1)], "{effect:?} {point:?}");
-                bench.assert_no_violation().await;
+                assert_eq!(fixture.running().await, [RunEpoch(1)], "{effect:?} {point:?}");
+                fixture.assert_no_violation().await;
             });
         }
     }
 }
 
 #[test]
-fn a_disk_call_that_died_inside_the_storage_is_found_out() {
+fn a_disk_call_that_crashed_inside_the_storage_is_recovered() {
     let effects = [
         FakeStoreEffect::Create,
         FakeStoreEffect::Remove,
@@ -428,20 +435,20 @@ fn a_disk_call_that_died_inside_the_storage_is_found_out() {
     for (call_idx, effect) in effects.into_iter().enumerate() {
         for point in [CrashPoint::BeforeEffect, CrashPoint::AfterEffect] {
             simulate(async move {
-                let bench = Bench { template: DiskTemplate::Fake, ..Bench::new() };
-                let call = every_call(&bench).swap_remove(call_idx);
-                prepare(&bench, &call).await;
-                let node = bench.boot().await;
+                let fixture = Bench { template: DiskTemplate::Fake, ..Bench::new() };
+                let call = every_call(&fixture).swap_remove(call_idx);
+                prepare(&fixture, &call).await;
+                let node = fixture.boot().await;
                 let first = message(1, call.clone());
-                bench.store.injector().set_crash_hook(Some(hang_at(effect, point)));
-                let asked = node.call(&first);
-                let hangs = tokio::time::timeout(Duration::from_secs(5), asked).await;
+                fixture.store.injector().set_crash_hook(Some(hang_at(effect, point)));
+                let pending = node.call(&first);
+                let hangs = tokio::time::timeout(Duration::from_secs(5), pending).await;
                 hangs.expect_err("it hangs");
-                bench.store.injector().set_crash_hook(None);
+                fixture.store.injector().set_crash_hook(None);
                 node.crash().await;
-                let node = bench.boot().await;
+                let node = fixture.boot().await;
                 node.done(&sent_again(&first)).await;
-                assert_effect(&bench, &call).await;
+                assert_effect(&fixture, &call).await;
             });
         }
     }
@@ -450,20 +457,20 @@ fn a_disk_call_that_died_inside_the_storage_is_found_out() {
 #[test]
 fn an_effect_that_was_undone_is_not_done_again() {
     simulate(async {
-        let bench = Bench::new();
+        let fixture = Bench::new();
         let spec = CrashSpec { call: "disk.create", at: CrashAt::AfterEffect };
-        let node = bench.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
-        let create = message(1, new_disk(&disk(&bench)));
+        let node = fixture.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
+        let create = message(1, new_disk(&disk(&fixture)));
         node.call(&create).await.expect_err("the agent died");
         node.crash().await;
 
         // The job rolls back in a new master term, without resending the first step.
-        let node = bench.boot().await;
-        let mut undo = sent_again(&message(1, DiskRemove { disk: disk(&bench) }));
+        let node = fixture.boot().await;
+        let mut undo = sent_again(&message(1, DiskRemove { disk: disk(&fixture) }));
         undo.step.direction = gantry_model::jobs::steps::Direction::Undo;
         node.done(&undo).await;
         assert_eq!(node.failed(&create).await.code, FaultCode::StaleToken);
-        assert!(!bench.file_dir().join("web1/disk0").exists());
+        assert!(!fixture.file_dir().join("web1/disk0").exists());
         let known = InstallReign { reign: undo.reign, steps: vec![step(1), undo.step] };
         let known = node.ask(node_path(NODE), known).await.expect("installed");
         assert_eq!(known.results[0].1, None);

@@ -14,15 +14,15 @@ use crate::bench::*;
 use crate::oob::oob;
 
 /// Another disk of the same size, to copy from.
-pub(crate) fn original(bench: &Bench) -> Volume {
+pub(crate) fn original(fixture: &Bench) -> Volume {
     let uuid = gantry_model::ids::DiskUuid(uuid::Uuid::from_u128(0x0419));
-    Volume { uuid, location: rename(bench).from, ..disk(bench) }
+    Volume { uuid, location: rename(fixture).from, ..disk(fixture) }
 }
 
 /// A fetch from a node that this node has no link to.
-fn fetch(bench: &Bench) -> DiskFetch {
-    let disk = disk(bench);
-    let from = original(bench).uuid;
+fn fetch(fixture: &Bench) -> DiskFetch {
+    let disk = disk(fixture);
+    let from = original(fixture).uuid;
     let source_address = "127.0.0.1:1".into();
     let offset = MiB(0);
     let size = MiB(1);
@@ -38,41 +38,41 @@ fn fetch(bench: &Bench) -> DiskFetch {
     }
 }
 
-pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapshot {
+pub(crate) fn snapshot(fixture: &Bench, action: SnapshotAction) -> InstanceSnapshot {
     let snapshot = gantry_model::ids::SnapshotUuid(Uuid::max());
     let hypervisor = HypervisorKind::Fake;
-    InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(bench)], action }
+    InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(fixture)], action }
 }
 
 /// One example of every call. A new call in the model's table must be added here.
-pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
-    let image = bench.image().display().to_string();
+pub(crate) fn every_call(fixture: &Bench) -> Vec<NodeCall> {
+    let image = fixture.image().display().to_string();
     let hypervisor = HypervisorKind::Fake;
     let calls: Vec<NodeCall> = vec![
-        new_disk(&disk(bench)).into(),
-        DiskRemove { disk: disk(bench) }.into(),
-        DiskWriteImage { disk: disk(bench), image: image.clone() }.into(),
-        DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
-        DiskGrow { disk: grown(bench) }.into(),
-        rename(bench).into(),
+        new_disk(&disk(fixture)).into(),
+        DiskRemove { disk: disk(fixture) }.into(),
+        DiskWriteImage { disk: disk(fixture), image: image.clone() }.into(),
+        DiskWipe { disk: disk(fixture), offset: MiB(0), size: MiB(1) }.into(),
+        DiskGrow { disk: grown(fixture) }.into(),
+        rename(fixture).into(),
         DiskSetRole { disk: replica(), role: MirrorRole::Primary, force: false }.into(),
         DiskAwaitSync { disk: replica(), report_after: None }.into(),
         DiskChangeReplica { disk: replica(), change: ReplicaChange::Connect }.into(),
         DiskActivate { disk: replica(), active: true }.into(),
-        DiskFence { disk: disk(bench) }.into(),
-        DiskCopy { disk: disk(bench), from: original(bench) }.into(),
-        DiskOffer { disk: disk(bench), to: Some(NODE) }.into(),
-        fetch(bench).into(),
+        DiskFence { disk: disk(fixture) }.into(),
+        DiskCopy { disk: disk(fixture), from: original(fixture) }.into(),
+        DiskOffer { disk: disk(fixture), to: Some(NODE) }.into(),
+        fetch(fixture).into(),
         start(1).into(),
         stop(1_000).into(),
         reboot().into(),
         InstanceAccept { spec: spec(2), from: NODE, with_disks: false }.into(),
         migrate().into(),
-        InstanceResizeDisk { hypervisor, disk: grown(bench) }.into(),
-        InstanceHotplug { instance: WEB1, hypervisor, change: Hotplug::AddDisk(disk(bench)) }
+        InstanceResizeDisk { hypervisor, disk: grown(fixture) }.into(),
+        InstanceHotplug { instance: WEB1, hypervisor, change: Hotplug::AddDisk(disk(fixture)) }
             .into(),
         InstanceResume { instance: WEB1, hypervisor, epoch: RunEpoch(1), rest_from: None }.into(),
-        snapshot(bench, SnapshotAction::Take).into(),
+        snapshot(fixture, SnapshotAction::Take).into(),
         InstanceCopyDisks {
             instance: WEB1,
             hypervisor,
@@ -89,10 +89,10 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         }
         .into(),
         capture().into(),
-        dump(bench).into(),
+        dump(fixture).into(),
         begin_export().into(),
-        store_image(bench).into(),
-        prepare_repository(bench).into(),
+        store_image(fixture).into(),
+        prepare_repository(fixture).into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),
@@ -117,9 +117,9 @@ fn capture() -> gantry_model::rpc::calls::InstanceCapture {
     gantry_model::rpc::calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
 }
 
-fn dump(bench: &Bench) -> gantry_model::rpc::calls::InstanceDump {
+fn dump(fixture: &Bench) -> gantry_model::rpc::calls::InstanceDump {
     gantry_model::rpc::calls::InstanceDump {
-        disk: disk(bench),
+        disk: disk(fixture),
         direction: gantry_model::rpc::calls::DumpDirection::Export,
         script: None,
         keeper: NODE,
@@ -135,9 +135,9 @@ fn begin_export() -> gantry_model::rpc::calls::NodeExport {
     gantry_model::rpc::calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
 }
 
-fn store_image(bench: &Bench) -> gantry_model::rpc::calls::NodeImage {
+fn store_image(fixture: &Bench) -> gantry_model::rpc::calls::NodeImage {
     let source = gantry_model::config::images::ImageSource {
-        image: bench.image().display().to_string(),
+        image: fixture.image().display().to_string(),
         checksum: None,
         checksums: None,
         signature: None,
@@ -147,13 +147,15 @@ fn store_image(bench: &Bench) -> gantry_model::rpc::calls::NodeImage {
     gantry_model::rpc::calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
 }
 
-pub(crate) fn prepare_repository(bench: &Bench) -> gantry_model::rpc::calls::NodeBackup {
-    let place = bench.dir.path().join("backups").display().to_string();
+pub(crate) fn prepare_repository(fixture: &Bench) -> gantry_model::rpc::calls::NodeBackup {
+    let location = fixture.dir.path().join("backups").display().to_string();
     let secrets = [("key".into(), "5e".repeat(32))].into_iter().collect();
     let name = "main".parse().expect("a name");
     gantry_model::rpc::calls::NodeBackup {
         work: WEB1.0,
-        repository: Box::new(gantry_model::config::backups::Repository::new(name, place, secrets)),
+        repository: Box::new(gantry_model::config::backups::Repository::new(
+            name, location, secrets,
+        )),
         action: gantry_model::rpc::calls::BackupAction::Prepare,
         report_after: Some(Millis(5_000)),
     }

@@ -27,10 +27,10 @@ fn reason(fact: Fact) -> String {
 }
 
 #[test]
-fn a_guest_is_asked_for_now() {
+fn a_guest_query_returns_the_current_state() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let query = FactQuery::Guest { instance: WEB1, hypervisor: HypervisorKind::Fake };
         assert_eq!(ask(&node, query.clone()).await, Fact::Guest(None));
         node.done(&message(1, start(1))).await;
@@ -41,14 +41,14 @@ fn a_guest_is_asked_for_now() {
 }
 
 #[test]
-fn a_guest_can_run_when_its_disks_are_there() {
+fn a_guest_can_run_when_its_disks_exist() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
-        let with_disk = GuestSpec { disks: vec![disk(&bench)], ..spec(1) };
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
+        let with_disk = GuestSpec { disks: vec![disk(&fixture)], ..spec(1) };
         let query = FactQuery::CanRun(Box::new(with_disk.clone()));
         assert!(reason(ask(&node, query.clone()).await).contains("disk 0"));
-        node.done(&message(1, new_disk(&disk(&bench)))).await;
+        node.done(&message(1, new_disk(&disk(&fixture)))).await;
         assert!(matches!(ask(&node, query).await, Fact::CanRun { .. }));
 
         let kvm = GuestSpec { hvparams: KvmParams::default().into(), ..spec(1) };
@@ -59,27 +59,27 @@ fn a_guest_can_run_when_its_disks_are_there() {
 }
 
 #[test]
-fn file_storage_and_images_are_looked_at() {
+fn file_storage_and_images_are_inspected() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
-        let room = |pool: &str, shared| FactQuery::StorageRoom {
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
+        let free_space = |pool: &str, shared| FactQuery::StorageRoom {
             template: if shared { DiskTemplate::SharedFile } else { DiskTemplate::File },
             pool: pool.to_owned(),
             enough: None,
         };
-        for (directory, shared) in [(&bench.file_dir(), false), (&bench.shared_dir(), true)] {
+        for (directory, shared) in [(&fixture.file_dir(), false), (&fixture.shared_dir(), true)] {
             let directory = directory.display().to_string();
-            let free = ask(&node, room(&directory, shared)).await;
+            let free = ask(&node, free_space(&directory, shared)).await;
             assert!(matches!(free, Fact::StorageRoom { free } if free > MiB(0)), "{free:?}");
             // A directory is refused for the other template.
-            assert!(reason(ask(&node, room(&directory, !shared)).await).contains(&directory));
+            assert!(reason(ask(&node, free_space(&directory, !shared)).await).contains(&directory));
         }
-        assert!(reason(ask(&node, room("/etc", false)).await).contains("/etc"));
+        assert!(reason(ask(&node, free_space("/etc", false)).await).contains("/etc"));
 
         let image = |path: String| FactQuery::Image { path };
-        let there = ask(&node, image(bench.image().display().to_string())).await;
-        assert_eq!(there, Fact::Image { size: MiB(1) });
+        let existing = ask(&node, image(fixture.image().display().to_string())).await;
+        assert_eq!(existing, Fact::Image { size: MiB(1) });
         for path in ["image", "/nowhere/at/all", "/etc"] {
             assert!(reason(ask(&node, image(path.to_owned())).await).contains(path));
         }
@@ -87,10 +87,10 @@ fn file_storage_and_images_are_looked_at() {
 }
 
 #[test]
-fn the_node_is_measured_and_answers_keep_the_order_of_questions() {
+fn the_node_is_measured_and_answers_keep_the_order_of_queries() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let image = FactQuery::Image { path: "x".to_owned() };
         let gather = GatherFacts { queries: vec![FactQuery::Node, image, FactQuery::Node] };
@@ -112,8 +112,8 @@ fn the_node_is_measured_and_answers_keep_the_order_of_questions() {
 #[test]
 fn the_actors_of_a_node_are_listed() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let rows = node.ask(node_path(NODE), QueryActors {}).await.expect("answered");
         let paths: Vec<_> = rows.iter().map(|row| row.path.as_str()).collect();
@@ -123,34 +123,34 @@ fn the_actors_of_a_node_are_listed() {
 }
 
 #[test]
-fn the_last_turns_of_actors_are_told_newest_first() {
+fn the_last_turns_of_actors_are_listed_newest_first() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
-        let ask = |path: Option<String>, limit| QueryFlight { path, limit };
-        let all = node.ask(node_path(NODE), ask(None, 1000)).await.expect("answered");
-        assert!(all.is_sorted_by(|one, next| one.at >= next.at), "{all:?}");
+        let query = |path: Option<String>, limit| QueryFlight { path, limit };
+        let all_rows = node.ask(node_path(NODE), query(None, 1000)).await.expect("answered");
+        assert!(all_rows.is_sorted_by(|newer, older| newer.at >= older.at), "{all_rows:?}");
         let instance = format!("/instance/{WEB1}");
-        let of_one = ask(Some(instance.clone()), 1000);
-        let of_one = node.ask(node_path(NODE), of_one).await.expect("answered");
-        assert!(of_one.iter().all(|row| row.path == instance), "{of_one:?}");
-        assert!(of_one.iter().any(|row| row.message == "node.call"), "{of_one:?}");
-        let few = node.ask(node_path(NODE), ask(None, 2)).await.expect("answered");
+        let instance_rows = query(Some(instance.clone()), 1000);
+        let instance_rows = node.ask(node_path(NODE), instance_rows).await.expect("answered");
+        assert!(instance_rows.iter().all(|row| row.path == instance), "{instance_rows:?}");
+        assert!(instance_rows.iter().any(|row| row.message == "node.call"), "{instance_rows:?}");
+        let few = node.ask(node_path(NODE), query(None, 2)).await.expect("answered");
         assert_eq!(few.len(), 2);
     });
 }
 
 #[test]
-fn the_flight_of_nobody_is_refused() {
+fn the_flight_record_of_an_unknown_actor_is_refused() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         for (path, code) in
             [("/node/nobody", FaultCode::UnknownEntity), ("no path", FaultCode::WrongInput)]
         {
-            let asked = QueryFlight { path: Some(path.to_owned()), limit: 10 };
-            let refused = node.ask(node_path(NODE), asked).await.expect_err("nobody");
+            let query = QueryFlight { path: Some(path.to_owned()), limit: 10 };
+            let refused = node.ask(node_path(NODE), query).await.expect_err("nobody");
             assert_eq!(refused.code, code, "{refused:?}");
         }
     });
@@ -159,8 +159,8 @@ fn the_flight_of_nobody_is_refused() {
 #[test]
 fn a_node_without_peers_has_no_links() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let table = node.ask(node_path(NODE), QueryLinks {}).await.expect("answered");
         assert!(table.rows.iter().all(|row| row.counts.is_none()), "{table:?}");
         assert!(table.now.0 > 0);

@@ -31,56 +31,56 @@ impl FaultyDisk {
 
     /// Discards everything that was not flushed.
     pub(crate) fn cut_power(&self) {
-        let mut platter = self.0.lock().expect("no panic inside");
-        platter.present = platter.flushed.clone();
+        let mut state = self.0.lock().expect("not poisoned");
+        state.present = state.flushed.clone();
     }
 
     /// Makes the disk refuse to grow beyond its current size; `false` lifts the limit.
     pub(crate) fn set_full(&self, full: bool) {
-        let mut platter = self.0.lock().expect("no panic inside");
-        platter.bytes_max = full.then_some(platter.present.len() as u64);
+        let mut state = self.0.lock().expect("not poisoned");
+        state.bytes_max = full.then_some(state.present.len() as u64);
     }
 
     pub(crate) fn fail_sync(&self, fails: bool) {
-        self.0.lock().expect("no panic inside").sync_fails = fails;
+        self.0.lock().expect("not poisoned").sync_fails = fails;
     }
 }
 
 impl StorageBackend for FaultyDisk {
     fn len(&self) -> std::io::Result<u64> {
-        Ok(self.0.lock().expect("no panic inside").present.len() as u64)
+        Ok(self.0.lock().expect("not poisoned").present.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
-        let platter = self.0.lock().expect("no panic inside");
+        let state = self.0.lock().expect("not poisoned");
         let from = offset as usize;
-        let bytes = platter.present.get(from..from + out.len());
+        let bytes = state.present.get(from..from + out.len());
         out.copy_from_slice(bytes.ok_or(std::io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> std::io::Result<()> {
-        let mut platter = self.0.lock().expect("no panic inside");
-        if platter.bytes_max.is_some_and(|max| len > max) {
+        let mut state = self.0.lock().expect("not poisoned");
+        if state.bytes_max.is_some_and(|max| len > max) {
             return Err(std::io::ErrorKind::StorageFull.into());
         }
-        platter.present.resize(len as usize, 0);
+        state.present.resize(len as usize, 0);
         Ok(())
     }
 
     fn sync_data(&self) -> std::io::Result<()> {
-        let mut platter = self.0.lock().expect("no panic inside");
-        if platter.sync_fails {
+        let mut state = self.0.lock().expect("not poisoned");
+        if state.sync_fails {
             return Err(std::io::Error::other("simulated: the disk is gone"));
         }
-        platter.flushed = platter.present.clone();
+        state.flushed = state.present.clone();
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
-        let mut platter = self.0.lock().expect("no panic inside");
+        let mut state = self.0.lock().expect("not poisoned");
         let end = offset as usize + data.len();
-        platter
+        state
             .present
             .get_mut(offset as usize..end)
             .ok_or(std::io::ErrorKind::UnexpectedEof)?

@@ -78,16 +78,16 @@ fn a_step_is_new_then_open_then_finished() {
 }
 
 #[test]
-fn everything_is_there_after_opening_again() {
+fn the_journal_survives_reopening() {
     let (dir, journal) = journal();
-    let over = delay(step(1, 0), 10);
+    let finished = delay(step(1, 0), 10);
     let open = delay(step(1, 1), 10);
-    journal.begin(&over, NOW).expect("new");
-    journal.finish(over.step, &done("a")).expect("recorded");
+    journal.begin(&finished, NOW).expect("new");
+    journal.finish(finished.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
     drop(journal);
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens again");
-    assert_eq!(journal.begin(&over, NOW).expect("over"), Begin::Finished(done("a")));
+    assert_eq!(journal.begin(&finished, NOW).expect("over"), Begin::Finished(done("a")));
     assert!(journal.may_have_begun(open.step));
     assert_eq!(journal.open_intents().expect("reads"), vec![open]);
     let old = CallNode { reign: ReignId(4), ..delay(step(1, 2), 1) };
@@ -111,7 +111,7 @@ fn a_new_attempt_gets_the_result_of_the_old_one() {
 }
 
 #[test]
-fn tokens_of_one_job_say_nothing_of_another() {
+fn attempts_are_fenced_per_job() {
     let (_dir, journal) = journal();
     journal.admit(ReignId(5), JobAttempt(9), JobId(1)).expect("admitted");
     journal.admit(ReignId(5), JobAttempt(1), JobId(2)).expect("admitted");
@@ -142,7 +142,7 @@ fn another_call_under_the_same_step_is_refused_and_both_are_named() {
 }
 
 #[test]
-fn a_start_of_an_older_epoch_is_refused_for_ever() {
+fn a_start_of_an_older_epoch_is_refused_even_after_pruning() {
     let (dir, journal) = journal();
     let newer = start(step(2, 0), 4);
     journal.begin(&newer, NOW).expect("new");
@@ -156,7 +156,7 @@ fn a_start_of_an_older_epoch_is_refused_for_ever() {
 }
 
 #[test]
-fn an_open_start_that_was_overtaken_is_refused() {
+fn an_open_start_superseded_by_a_newer_epoch_is_refused() {
     let (_dir, journal) = journal();
     journal.begin(&start(step(1, 0), 1), NOW).expect("new");
     journal.begin(&start(step(1, 1), 2), NOW).expect("new");
@@ -167,14 +167,14 @@ fn an_open_start_that_was_overtaken_is_refused() {
 }
 
 #[test]
-fn a_new_reign_is_installed_with_the_results_so_far() {
+fn installing_a_master_term_returns_the_results_so_far() {
     let (_dir, journal) = journal();
-    let over = delay(step(1, 0), 10);
+    let finished = delay(step(1, 0), 10);
     let open = delay(step(1, 1), 10);
-    journal.begin(&over, NOW).expect("new");
-    journal.finish(over.step, &done("a")).expect("recorded");
+    journal.begin(&finished, NOW).expect("new");
+    journal.finish(finished.step, &done("a")).expect("recorded");
     journal.begin(&open, NOW).expect("new");
-    let steps = [over.step, open.step, step(1, 2)];
+    let steps = [finished.step, open.step, step(1, 2)];
     let results = journal.install_reign(ReignId(8), &steps).expect("installed");
     assert_eq!(results, vec![(steps[0], Some(done("a"))), (steps[1], None), (steps[2], None)]);
     assert!(matches!(journal.begin(&open, NOW), Err(JournalError::StaleReign { .. })));
@@ -194,17 +194,18 @@ fn settled_jobs_are_forgotten_and_never_begin_again() {
     let later = CallNode { settled_below: JobId(3), ..delay(step(3, 1), 10) };
     journal.begin(&later, NOW).expect("new");
     assert!(!journal.may_have_begun(step(1, 0)) && journal.may_have_begun(step(3, 0)));
-    let open: Vec<_> = journal.open_intents().expect("reads").iter().map(|c| c.step).collect();
+    let open: Vec<_> =
+        journal.open_intents().expect("reads").iter().map(|call| call.step).collect();
     assert_eq!(open, [step(3, 0), step(3, 1)]);
     assert!(matches!(
         journal.begin(&delay(step(2, 0), 10), NOW),
         Err(JournalError::Settled { job: JobId(2), below: JobId(3) })
     ));
-    journal.finish(step(2, 0), &done("late")).expect("nobody asks any more");
+    journal.finish(step(2, 0), &done("late")).expect("a late result is ignored");
 }
 
 #[test]
-fn it_is_known_how_far_the_log_had_come() {
+fn the_highest_seen_revision_is_recorded() {
     let (_dir, journal) = journal();
     assert_eq!(journal.revision().expect("reads"), Revision(0));
     // A master term is identified by the revision at which it began.
@@ -225,7 +226,7 @@ fn no_call_can_settle_its_own_job() {
 }
 
 #[test]
-fn a_result_stays_what_it_was() {
+fn a_recorded_result_cannot_be_changed() {
     let (_dir, journal) = journal();
     let call = delay(step(1, 0), 10);
     assert!(matches!(journal.finish(call.step, &done("a")), Err(JournalError::NotBegun { .. })));
@@ -265,7 +266,7 @@ fn concurrent_writers_share_flushes() {
 }
 
 #[test]
-fn what_was_answered_survives_a_power_cut() {
+fn acknowledged_results_survive_a_power_cut() {
     let disk = FaultyDisk::default();
     for round in 0..20 {
         let journal = Journal::open_on(disk.medium()).expect("opens");
@@ -283,7 +284,7 @@ fn what_was_answered_survives_a_power_cut() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_call_and_room_brings_it_back() {
+fn a_full_disk_refuses_calls_until_space_is_freed() {
     let disk = FaultyDisk::default();
     let journal = Journal::open_on(disk.medium()).expect("opens");
     disk.set_full(true);
@@ -303,7 +304,7 @@ fn a_full_disk_refuses_the_call_and_room_brings_it_back() {
     assert!(!journal.may_have_begun(step(1, seq)), "refused before any effect");
     assert!(seq == 0 || journal.may_have_begun(step(1, seq - 1)));
     disk.set_full(false);
-    let begun = journal.begin(&big(seq), NOW).expect("room again");
+    let begun = journal.begin(&big(seq), NOW).expect("space was freed");
     assert!(matches!(begun, Begin::New | Begin::Open(_)));
     for earlier in 0..seq {
         assert!(matches!(journal.begin(&big(earlier), NOW), Ok(Begin::Open(_))), "{earlier}");
@@ -311,7 +312,7 @@ fn a_full_disk_refuses_the_call_and_room_brings_it_back() {
 }
 
 #[test]
-fn a_failed_flush_is_never_called_done() {
+fn a_failed_flush_is_never_reported_as_success() {
     let disk = FaultyDisk::default();
     let journal = Journal::open_on(disk.medium()).expect("opens");
     disk.fail_sync(true);
@@ -329,7 +330,7 @@ fn a_failed_flush_is_never_called_done() {
 }
 
 #[test]
-fn a_file_that_is_no_journal_is_refused_by_name() {
+fn the_error_for_an_invalid_journal_names_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("agent.redb");
     std::fs::write(&path, b"something else entirely").expect("written");
@@ -338,7 +339,7 @@ fn a_file_that_is_no_journal_is_refused_by_name() {
 }
 
 #[test]
-fn a_half_made_file_is_no_obstacle() {
+fn a_partly_created_file_does_not_prevent_opening() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("agent.redb.new"), b"half").expect("written");
     Journal::open(&dir.path().join("agent.redb")).expect("opens");
@@ -357,7 +358,7 @@ fn a_journal_of_another_format_is_refused() {
     }
     txn.commit().expect("committed");
     drop(db);
-    let error = Journal::open(&path).expect_err("of the future");
+    let error = Journal::open(&path).expect_err("a newer format");
     assert!(matches!(error, JournalError::Format { found: 2, supported: 1, .. }), "{error}");
 }
 

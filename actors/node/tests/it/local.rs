@@ -14,7 +14,7 @@ use gantry_runtime::simulate;
 use crate::bench::{Bench, Node, WEB1, disk, eventually, message, spec, start, stop};
 
 async fn list(node: &Node) -> LocalGuests {
-    node.ask(local_path(), QueryLocalGuests { look_for_master: true }).await.expect("it looks")
+    node.ask(local_path(), QueryLocalGuests { look_for_master: true }).await.expect("listed")
 }
 
 async fn start_locally(node: &Node, force: bool) -> Result<Vec<String>, Fault> {
@@ -27,10 +27,10 @@ async fn stop_locally(node: &Node, force: bool) -> Result<Vec<String>, Fault> {
 }
 
 #[test]
-fn without_a_master_a_guest_is_stopped_and_started_as_it_was_started_last() {
+fn without_a_master_a_guest_is_stopped_and_restarted_with_its_last_spec() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(3))).await;
         let guests = list(&node).await;
         assert!(matches!(guests.master, MasterSeen::Unreachable { .. }), "{guests:?}");
@@ -40,51 +40,52 @@ fn without_a_master_a_guest_is_stopped_and_started_as_it_was_started_last() {
         assert!(guest.since.is_some());
 
         stop_locally(&node, false).await.expect("stopped");
-        assert_eq!(bench.running().await, []);
+        assert_eq!(fixture.running().await, []);
         assert_eq!(list(&node).await.guests[0].state, None, "known, and down");
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
         start_locally(&node, false).await.expect("started");
-        assert_eq!(bench.running().await, [RunEpoch(3)], "the log alone gives new epochs");
+        assert_eq!(fixture.running().await, [RunEpoch(3)], "only the Raft log assigns new epochs");
         assert!(list(&node).await.guests[0].since > guest.since, "it runs since the new start");
-        let reported = || bench.leader.epoch(WEB1) == Some(RunEpoch(3));
+        let reported = || fixture.leader.epoch(WEB1) == Some(RunEpoch(3));
         eventually("the guest is reported", reported).await;
-        bench.assert_no_violation().await;
+        fixture.assert_no_violation().await;
     });
 }
 
 #[test]
 fn a_guest_that_runs_is_not_started_a_second_time() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         let fault = start_locally(&node, true).await.expect_err("it runs");
         assert_eq!(fault.code, FaultCode::WrongState);
         assert!(fault.one_line().contains("already running here"), "{}", fault.one_line());
-        assert_eq!(bench.running().await, [RunEpoch(1)]);
-        bench.assert_no_violation().await;
+        assert_eq!(fixture.running().await, [RunEpoch(1)]);
+        fixture.assert_no_violation().await;
     });
 }
 
 #[test]
-fn one_that_shut_itself_down_is_started_again() {
+fn a_guest_that_shut_itself_down_can_be_started_again() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
-        bench.world.user_shutdown(WEB1).await.expect("shuts down");
+        fixture.world.user_shutdown(WEB1).await.expect("shuts down");
         start_locally(&node, false).await.expect("started");
-        let state = || bench.leader.see(|picture| picture.guests.get(&WEB1).map(|g| g.state));
+        let state =
+            || fixture.leader.see(|observed| observed.guests.get(&WEB1).map(|guest| guest.state));
         eventually("it is seen to run", || state() == Some(GuestState::Running)).await;
-        bench.assert_no_violation().await;
+        fixture.assert_no_violation().await;
     });
 }
 
 #[test]
-fn what_a_node_has_never_started_it_cannot_start() {
+fn a_node_cannot_start_a_guest_that_it_has_never_run() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let fault = start_locally(&node, false).await.expect_err("unknown");
         assert_eq!(fault.code, FaultCode::UnknownEntity);
         assert_eq!(list(&node).await.guests, []);
@@ -92,39 +93,41 @@ fn what_a_node_has_never_started_it_cannot_start() {
 }
 
 #[test]
-fn a_master_that_can_act_is_not_passed_by_unless_that_is_forced() {
+fn a_reachable_master_is_bypassed_only_with_force() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
-        bench.leader.see(|picture| picture.leads = true);
-        let refused = stop_locally(&node, false).await.expect_err("there is a master");
-        assert!(refused.one_line().contains("node9.example is reachable"), "{refused:?}");
-        assert_eq!(bench.running().await, [RunEpoch(1)]);
+        fixture.leader.see(|observed| observed.leads = true);
+        let error = stop_locally(&node, false).await.expect_err("there is a master");
+        assert!(error.one_line().contains("node9.example is reachable"), "{error:?}");
+        assert_eq!(fixture.running().await, [RunEpoch(1)]);
         stop_locally(&node, true).await.expect("forced");
         start_locally(&node, false).await.expect_err("there is a master");
-        assert_eq!(bench.running().await, []);
-        let forced = || bench.leader.see(|picture| picture.acts.iter().all(|act| act.forced));
-        eventually("it is told that it was forced", forced).await;
+        assert_eq!(fixture.running().await, []);
+        let forced =
+            || fixture.leader.see(|observed| observed.acts.iter().all(|action| action.forced));
+        eventually("the action is reported as forced", forced).await;
     });
 }
 
 /// The node records its local actions on its own disk.
 #[test]
-fn what_was_done_is_told_to_a_master_that_comes_later() {
+fn local_actions_are_reported_to_a_later_master() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(2))).await;
         stop_locally(&node, false).await.expect("stopped");
         start_locally(&node, false).await.expect("started");
         node.crash().await;
-        bench.leader.see(|picture| *picture = Default::default());
-        let _node = bench.boot().await;
-        let told = || bench.leader.see(|picture| picture.acts.clone());
-        eventually("it is told", || !told().is_empty()).await;
-        let acts = told();
-        let kinds: Vec<_> = acts.iter().map(|act| (act.kind, act.epoch, act.end.clone())).collect();
+        fixture.leader.see(|observed| *observed = Default::default());
+        let _node = fixture.boot().await;
+        let reported = || fixture.leader.see(|observed| observed.acts.clone());
+        eventually("the actions are reported", || !reported().is_empty()).await;
+        let actions = reported();
+        let kinds: Vec<_> =
+            actions.iter().map(|action| (action.kind, action.epoch, action.end.clone())).collect();
         let expected = [LocalActKind::Stop, LocalActKind::Start]
             .map(|kind| (kind, RunEpoch(2), LocalActEnd::Done));
         assert_eq!(kinds, expected);
@@ -134,11 +137,11 @@ fn what_was_done_is_told_to_a_master_that_comes_later() {
 #[test]
 fn an_instance_that_has_left_the_node_is_forgotten() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         node.done(&message(2, stop(0))).await;
-        bench.leader.see(|picture| picture.elsewhere = vec![WEB1]);
+        fixture.leader.see(|observed| observed.elsewhere = vec![WEB1]);
         // The node finds out with its next query to the master at the latest.
         tokio::time::sleep(std::time::Duration::from_secs(1_200)).await;
         assert_eq!(list(&node).await.guests, []);
@@ -146,14 +149,14 @@ fn an_instance_that_has_left_the_node_is_forgotten() {
 }
 
 #[test]
-fn one_whose_disk_is_removed_is_forgotten_at_once() {
+fn an_instance_whose_disk_is_removed_is_forgotten_at_once() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         node.done(&message(1, start(1))).await;
         node.done(&message(2, stop(0))).await;
         assert_eq!(list(&node).await.guests.len(), 1);
-        let disk = disk(&bench);
+        let disk = disk(&fixture);
         assert_eq!(disk.instance, WEB1);
         node.done(&message(3, gantry_model::rpc::calls::DiskRemove { disk })).await;
         assert_eq!(list(&node).await.guests, []);
@@ -166,17 +169,17 @@ async fn stopped_by_two(
     first: impl AsyncFnOnce(&Node),
     second: impl AsyncFnOnce(&Node),
 ) -> std::time::Duration {
-    let bench = Bench::new();
-    let node = bench.boot().await;
+    let fixture = Bench::new();
+    let node = fixture.boot().await;
     node.done(&message(1, start(1))).await;
-    bench.world.set_deaf(WEB1, true).await.expect("the world takes it");
+    fixture.world.set_deaf(WEB1, true).await.expect("fault is injected");
     let begun = tokio::time::Instant::now();
     tokio::join!(first(&node), async {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         second(&node).await;
     });
-    assert_eq!(bench.running().await, []);
-    bench.assert_no_violation().await;
+    assert_eq!(fixture.running().await, []);
+    fixture.assert_no_violation().await;
     begun.elapsed()
 }
 
@@ -186,30 +189,30 @@ async fn by_job(node: &Node, timeout_ms: u64) {
 
 /// A stop with a short timeout does not wait for a concurrent stop with a longer one.
 #[test]
-fn of_two_who_stop_a_guest_the_less_patient_one_wins() {
+fn the_earlier_deadline_of_two_concurrent_stops_wins() {
     simulate(async {
         let locally = async |node: &Node| drop(stop_locally(node, false).await.expect("stopped"));
         let long = 600_000;
         let took = stopped_by_two(async |node| by_job(node, long).await, locally).await;
-        assert!((15..20).contains(&took.as_secs()), "a job, then somebody there: {took:?}");
+        assert!((15..20).contains(&took.as_secs()), "a job, then a local stop: {took:?}");
         let took = stopped_by_two(locally, async |node| by_job(node, 0).await).await;
-        assert!(took.as_secs() < 7, "somebody there, then a job: {took:?}");
+        assert!(took.as_secs() < 7, "a local stop, then a job: {took:?}");
         let took = stopped_by_two(locally, locally).await;
-        assert!((10..15).contains(&took.as_secs()), "the same patience, later: {took:?}");
+        assert!((10..15).contains(&took.as_secs()), "the same timeout, later: {took:?}");
     });
 }
 
 /// A job may be about to start the guest, so a local action must not run at the same time.
 #[test]
-fn a_call_at_work_that_does_not_stop_the_guest_keeps_others_away() {
+fn a_running_call_other_than_a_stop_blocks_local_actions() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
-        bench.world.injector().set_latency(std::time::Duration::from_secs(30));
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
+        fixture.world.injector().set_latency(std::time::Duration::from_secs(30));
         let call = message(1, start(1));
-        let (started, past_master) = tokio::join!(node.call(&call), stop_locally(&node, false));
+        let (started, local_stop) = tokio::join!(node.call(&call), stop_locally(&node, false));
         started.expect("answered").expect("started");
-        assert!(past_master.expect_err("refused").one_line().contains("operating on instance"));
+        assert!(local_stop.expect_err("refused").one_line().contains("operating on instance"));
     });
 }
 
@@ -221,8 +224,8 @@ fn only_the_newest_master_makes_a_node_forget() {
     let started = CallNode { reign: ReignId(5), ..message(1, start(2)) };
     journal.begin(&started, Timestamp(7)).expect("new");
     let left = |epoch| vec![(WEB1, RunEpoch(epoch))];
-    let refused = journal.forget_starts(ReignId(4), left(2)).expect_err("its reign is over");
-    assert!(matches!(refused, JournalError::StaleReign { .. }), "{refused}");
+    let error = journal.forget_starts(ReignId(4), left(2)).expect_err("its term is over");
+    assert!(matches!(error, JournalError::StaleReign { .. }), "{error}");
     journal.forget_starts(ReignId(5), left(1)).expect("not this start");
     let known = journal.last_start(WEB1).expect("readable").expect("still there");
     assert_eq!((known.spec, known.at), (spec(2), Timestamp(7)));
@@ -231,10 +234,10 @@ fn only_the_newest_master_makes_a_node_forget() {
 }
 
 #[test]
-fn the_newest_acts_are_kept() {
+fn only_the_newest_local_actions_are_kept() {
     let dir = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&dir.path().join("agent.redb")).expect("opens");
-    let act = LocalAct {
+    let action = LocalAct {
         number: 0,
         at: Timestamp(7),
         kind: LocalActKind::Stop,
@@ -245,10 +248,10 @@ fn the_newest_acts_are_kept() {
         end: LocalActEnd::Open,
     };
     for number in 0..LOCAL_ACTS_MAX + 2 {
-        assert_eq!(journal.begin_local(&act).expect("room"), number);
+        assert_eq!(journal.begin_local(&action).expect("recorded"), number);
     }
-    journal.end_local(0, LocalActEnd::Done).expect("forgotten, which is no failure");
+    journal.end_local(0, LocalActEnd::Done).expect("a pruned action is ignored");
     let kept = journal.local_acts().expect("readable");
-    let numbers: Vec<u64> = kept.iter().map(|act| act.number).collect();
+    let numbers: Vec<u64> = kept.iter().map(|action| action.number).collect();
     assert_eq!(numbers, (2..LOCAL_ACTS_MAX + 2).collect::<Vec<_>>());
 }

@@ -31,39 +31,39 @@ struct Managed {
 }
 
 impl Management {
-    fn with<T>(&self, look: impl FnOnce(&mut Managed) -> T) -> T {
-        look(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, access: impl FnOnce(&mut Managed) -> T) -> T {
+        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns whether the machine is off, and how often its power state has changed.
     pub(crate) fn power(&self) -> (bool, usize) {
-        self.with(|managed| (managed.is_off, managed.n_switched))
+        self.with(|bmc| (bmc.is_off, bmc.n_switched))
     }
 }
 
 impl CommandRunner for Management {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         let line = command.line();
-        let written = self.with(|managed| {
-            managed.lines.push(line.clone());
-            if let Some(instead) = managed.instead {
-                return instead;
+        let response = self.with(|bmc| {
+            bmc.lines.push(line.clone());
+            if let Some(forced) = bmc.instead {
+                return forced;
             }
-            let switch = |managed: &mut Managed, off| {
-                managed.n_switched += usize::from(managed.is_off != off);
-                managed.is_off = off;
+            let switch = |bmc: &mut Managed, off| {
+                bmc.n_switched += usize::from(bmc.is_off != off);
+                bmc.is_off = off;
                 Ok("")
             };
             match command.arguments()[0].to_str() {
-                Some("power-off") => switch(managed, true),
-                Some("power-on") => switch(managed, false),
-                Some("power-status") if managed.is_off => Ok("{\"powered\": false}"),
+                Some("power-off") => switch(bmc, true),
+                Some("power-on") => switch(bmc, false),
+                Some("power-status") if bmc.is_off => Ok("{\"powered\": false}"),
                 Some("power-status") => Ok("{\"powered\": true}"),
                 Some("health") => Ok("[[\"temp\", \"OK\"], [\"disk0\", \"CRITICAL\"]]"),
                 _ => Ok(""),
             }
         });
-        let ended = match written {
+        let result = match response {
             Ok(text) => Ok(Output { stdout: text.into(), stderr: Vec::new() }),
             Err(code) => Err(CommandError::Failed {
                 command_line: line,
@@ -72,7 +72,7 @@ impl CommandRunner for Management {
                 stderr_tail: "no route to the management".to_owned(),
             }),
         };
-        Box::pin(std::future::ready(ended))
+        Box::pin(std::future::ready(result))
     }
 
     fn spawn_daemon(
@@ -80,7 +80,7 @@ impl CommandRunner for Management {
         _command: Command,
         _log: &Path,
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>> {
-        unreachable!("a helper ends")
+        unreachable!("the helper is not a daemon")
     }
 }
 
@@ -93,14 +93,14 @@ pub(crate) fn oob(action: OobAction) -> NodeOob {
 #[test]
 fn the_helper_is_called_with_the_action_and_the_name_of_the_node() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let mut answers = Vec::new();
         for (seq, action) in (1..).zip([OobAction::PowerOff, OobAction::PowerStatus]) {
             answers.push(node.done(&message(seq, oob(action))).await.answer);
         }
         assert_eq!(answers, [None, Some(CallAnswer::Oob(OobAnswer::Powered(false)))]);
-        let lines = bench.management.with(|managed| managed.lines.clone());
+        let lines = fixture.management.with(|bmc| bmc.lines.clone());
         assert_eq!(
             lines,
             ["/bin/oob power-off node2.example", "/bin/oob power-status node2.example"]
@@ -113,18 +113,18 @@ fn the_helper_is_called_with_the_action_and_the_name_of_the_node() {
 
 // covers: X201 T69
 #[test]
-fn a_helper_that_fails_or_talks_nonsense_has_done_nothing_that_counts() {
+fn a_failing_helper_or_invalid_output_fails_the_call() {
     simulate(async {
-        let bench = Bench::new();
-        let node = bench.boot().await;
+        let fixture = Bench::new();
+        let node = fixture.boot().await;
         let cases = [
             (OobAction::PowerOff, Ok("{\"powered\": false}"), "must return nothing"),
             (OobAction::PowerStatus, Ok(""), "must return {\"powered\""),
             (OobAction::PowerOn, Err(1), "no route to the management"),
             (OobAction::Health, Err(1), "exit code 1"),
         ];
-        for (seq, (action, instead, text)) in (1..).zip(cases) {
-            bench.management.with(|managed| managed.instead = Some(instead));
+        for (seq, (action, response, text)) in (1..).zip(cases) {
+            fixture.management.with(|bmc| bmc.instead = Some(response));
             let fault = node.failed(&message(seq, oob(action))).await;
             assert_eq!(fault.code, FaultCode::EnvironmentError);
             assert!(fault.one_line().contains(text), "{}", fault.one_line());
@@ -135,15 +135,15 @@ fn a_helper_that_fails_or_talks_nonsense_has_done_nothing_that_counts() {
 #[test]
 fn a_power_cycle_that_may_have_happened_is_not_done_again() {
     simulate(async {
-        let bench = Bench::new();
+        let fixture = Bench::new();
         let spec = CrashSpec { call: "node.oob", at: CrashAt::AfterEffect };
-        let node = bench.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
+        let node = fixture.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
         let cycle = message(1, oob(OobAction::PowerCycle));
         node.call(&cycle).await.expect_err("the agent died");
         node.crash().await;
-        let node = bench.boot().await;
+        let node = fixture.boot().await;
         let fault = node.failed(&sent_again(&cycle)).await;
         assert_eq!(fault.code, FaultCode::OutcomeUnknown);
-        assert_eq!(bench.management.with(|managed| managed.lines.len()), 1);
+        assert_eq!(fixture.management.with(|bmc| bmc.lines.len()), 1);
     });
 }

@@ -29,8 +29,8 @@ struct StateDir(tempfile::TempDir);
 impl Drop for StateDir {
     fn drop(&mut self) {
         let pid_file = pid_file(self.0.path());
-        let wanted = ["-pidfile", &pid_file.to_string_lossy()];
-        for process in gantry_host::find_by_arguments(&wanted).unwrap_or_default() {
+        let arguments = ["-pidfile", &pid_file.to_string_lossy()];
+        for process in gantry_host::find_by_arguments(&arguments).unwrap_or_default() {
             let _gone = process.kill();
         }
     }
@@ -75,12 +75,12 @@ fn guest(disk: Volume) -> GuestSpec {
 }
 
 fn pid(leader: &Leader) -> Option<u32> {
-    leader.see(|picture| picture.guests.get(&WEB1).and_then(|guest| guest.pid))
+    leader.see(|observed| observed.guests.get(&WEB1).and_then(|guest| guest.pid))
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     let wait = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -150,7 +150,7 @@ async fn a_real_guest_outlives_its_agent() {
     let before = pid(&leader);
     agent.stop().await;
 
-    leader.see(|picture| *picture = Default::default());
+    leader.see(|observed| *observed = Default::default());
     let agent = Agent::with_kvm(path, 2, &leader).await;
     until("it is adopted", || pid(&leader) == before).await;
     // The start is in the journal, so resending it starts nothing.
@@ -171,7 +171,7 @@ async fn a_real_guest_outlives_its_agent() {
         disks: Vec::new(),
     };
     let stopped = agent.done(5, stop).await;
-    assert!(stopped.notes.is_empty(), "it obeyed: {stopped:?}");
+    assert!(stopped.notes.is_empty(), "the guest shut down cleanly: {stopped:?}");
     until("its end is reported", || pid(&leader).is_none()).await;
     let process = ProcessIdentity::of(before.expect("it ran")).expect("proc");
     assert!(process.is_none(), "{process:?}");

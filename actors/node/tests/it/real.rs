@@ -63,14 +63,14 @@ impl Agent {
     }
 
     pub(crate) async fn ask_at<M: Message>(&self, path: ActorPath, message: M) -> M::Reply {
-        let asked = self.system.actor_ref::<M>(path);
-        asked.ask(message, PATIENCE).await.expect("answered")
+        let actor = self.system.actor_ref::<M>(path);
+        actor.ask(message, PATIENCE).await.expect("answered")
     }
 
     pub(crate) async fn done(&self, seq: u32, call: impl Into<NodeCall>) -> CallOutcome {
         let message = message(seq, call);
         let path = message.call.target().path(NODE);
-        let asked = self.system.actor_ref::<CallNode>(path);
-        asked.ask(message, PATIENCE).await.expect("answered").expect("done")
+        let actor = self.system.actor_ref::<CallNode>(path);
+        actor.ask(message, PATIENCE).await.expect("answered").expect("done")
     }
 }

@@ -11,10 +11,10 @@ use gantry_storage::{Mirror, Storage};
 use crate::bench::{Bench, NODE, Node, message, replica, spec};
 
 /// Boots a node that has one replica of a disk. Also returns the storage of the other replica.
-async fn with_replicas(bench: &Bench) -> (Node, FakeStorage) {
-    let other = FakeStorage::mirrored(&bench.store, "node2");
+async fn with_replicas(fixture: &Bench) -> (Node, FakeStorage) {
+    let other = FakeStorage::mirrored(&fixture.store, "node2");
     other.create(&new_disk(&replica())).await.expect("made");
-    let node = bench.boot().await;
+    let node = fixture.boot().await;
     let here = Volume { replica: Some(Replica::Secondary), ..replica() };
     node.done(&message(1, new_disk(&here))).await;
     (node, other)
@@ -22,13 +22,13 @@ async fn with_replicas(bench: &Bench) -> (Node, FakeStorage) {
 
 // covers: D87 I19
 #[test]
-fn who_waits_for_a_replica_that_nobody_fills_is_told_so() {
+fn waiting_for_a_stalled_resync_fails() {
     simulate(async {
-        let bench = Bench::new();
-        let (node, other) = with_replicas(&bench).await;
+        let fixture = Bench::new();
+        let (node, other) = with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
-        bench.store.power_cut("node1").await.expect("a world in memory");
-        bench.store.power_cut("node2").await.expect("a world in memory");
+        fixture.store.power_cut("node1").await.expect("a world in memory");
+        fixture.store.power_cut("node2").await.expect("a world in memory");
         let fault =
             node.failed(&message(2, DiskAwaitSync { disk: replica(), report_after: None })).await;
         assert_eq!(fault.code, FaultCode::WrongState);
@@ -43,10 +43,10 @@ fn who_waits_for_a_replica_that_nobody_fills_is_told_so() {
 
 // covers: I17
 #[test]
-fn a_guest_that_still_runs_elsewhere_comes_only_to_shared_disks() {
+fn an_incoming_migration_requires_shared_disks() {
     simulate(async {
-        let bench = Bench::new();
-        let (node, other) = with_replicas(&bench).await;
+        let fixture = Bench::new();
+        let (node, other) = with_replicas(&fixture).await;
         other.set_role(&replica(), MirrorRole::Shared, false).await.expect("shared");
         let accept = InstanceAccept {
             spec: GuestSpec { disks: vec![replica()], ..spec(2) },
@@ -56,11 +56,11 @@ fn a_guest_that_still_runs_elsewhere_comes_only_to_shared_disks() {
         // The local replica is not shared, as after a reboot of this node.
         let fault = node.failed(&message(2, accept.clone())).await;
         assert_eq!(fault.code, FaultCode::WrongState);
-        bench.assert_no_violation().await;
+        fixture.assert_no_violation().await;
 
         let share = DiskSetRole { disk: replica(), role: MirrorRole::Shared, force: false };
         node.done(&message(3, share)).await;
         node.done(&message(4, accept)).await;
-        bench.assert_no_violation().await;
+        fixture.assert_no_violation().await;
     });
 }

@@ -44,9 +44,9 @@ fn config(dir: &std::path::Path, hypervisors: HypervisorRegistry) -> NodeConfig 
 #[test]
 fn a_damaged_journal_keeps_the_node_from_starting() {
     simulate(async {
-        let bench = Bench::new();
-        std::fs::write(bench.dir.path().join("agent.redb"), b"garbage").expect("written");
-        let config = config(bench.dir.path(), Default::default());
+        let fixture = Bench::new();
+        std::fs::write(fixture.dir.path().join("agent.redb"), b"garbage").expect("written");
+        let config = config(fixture.dir.path(), Default::default());
         let opened = NodeSide::open_journal(&system(), &config).await;
         assert!(matches!(opened, Err(StartError::Journal(_))), "{opened:?}");
     });
@@ -55,9 +55,9 @@ fn a_damaged_journal_keeps_the_node_from_starting() {
 #[test]
 fn two_agents_cannot_use_one_journal() {
     simulate(async {
-        let bench = Bench::new();
-        let _first = bench.boot().await;
-        let config = config(bench.dir.path(), Default::default());
+        let fixture = Bench::new();
+        let _first = fixture.boot().await;
+        let config = config(fixture.dir.path(), Default::default());
         let second = NodeSide::open_journal(&system(), &config).await;
         assert!(matches!(second, Err(StartError::Journal(_))), "{second:?}");
     });
@@ -96,9 +96,9 @@ impl Hypervisor for Minimal {
     fn stop(
         &self,
         instance: InstanceUuid,
-        patience: Patience,
+        timeout: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
-        self.fake.stop(instance, patience)
+        self.fake.stop(instance, timeout)
     }
     fn resources<'a>(&'a self, _: &'a KernelView) -> BoxFuture<'a, Result<Resources, HvError>> {
         Box::pin(async {
@@ -123,12 +123,12 @@ impl Hypervisor for Minimal {
 }
 
 #[test]
-fn a_node_that_cannot_see_its_guests_does_not_say_it_is_ready() {
+fn a_node_that_cannot_list_its_guests_fails_to_start() {
     simulate(async {
-        let bench = Bench::new();
+        let fixture = Bench::new();
         let hypervisors = HypervisorRegistry::new().with(minimal(false));
         let system = system();
-        let config = config(bench.dir.path(), hypervisors);
+        let config = config(fixture.dir.path(), hypervisors);
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
         let started = NodeSide::start(&system, config, journal).await;
         assert!(matches!(started, Err(StartError::Adopt(_))), "{started:?}");
@@ -139,17 +139,17 @@ fn a_node_that_cannot_see_its_guests_does_not_say_it_is_ready() {
 #[test]
 fn a_node_reports_the_resources_of_its_hypervisor() {
     simulate(async {
-        let bench = Bench::new();
+        let fixture = Bench::new();
         let system = system();
-        let config = config(bench.dir.path(), HypervisorRegistry::new().with(minimal(true)));
+        let config = config(fixture.dir.path(), HypervisorRegistry::new().with(minimal(true)));
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
-        let _side = NodeSide::start(&system, config, journal).await.expect("starts");
+        let _agent = NodeSide::start(&system, config, journal).await.expect("starts");
         let node = system.actor_ref::<GatherFacts>(node_path(NODE));
-        let asked = node.ask(
+        let reply = node.ask(
             GatherFacts { queries: vec![FactQuery::Node] },
             std::time::Duration::from_secs(60),
         );
-        let facts = asked.await.expect("delivered").expect("answered");
+        let facts = reply.await.expect("delivered").expect("answered");
         let [Fact::Node(info)] = &facts[..] else { panic!("{facts:?}") };
         assert_eq!((info.cpus, info.memory_free), (96, MiB(4711)));
     });

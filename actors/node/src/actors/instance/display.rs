@@ -83,22 +83,22 @@ async fn connect(opened: &OpenedDisplay, name: &InstanceName) -> Result<Socket, 
 
 /// The first address of a network interface, preferring IPv4.
 fn address_of_interface(name: &str) -> Option<IpAddr> {
-    let own = nix::ifaddrs::getifaddrs().ok()?.filter(|it| it.interface_name == name);
-    let address = |it: nix::sys::socket::SockaddrStorage| {
-        let v4 = it.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
-        v4.or(it.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+    let entries = nix::ifaddrs::getifaddrs().ok()?.filter(|entry| entry.interface_name == name);
+    let to_ip = |address: nix::sys::socket::SockaddrStorage| {
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or(address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
     };
-    own.filter_map(|it| address(it.address?)).min_by_key(IpAddr::is_ipv6)
+    entries.filter_map(|entry| to_ip(entry.address?)).min_by_key(IpAddr::is_ipv6)
 }
 
 impl InstanceActor {
-    fn keep_line(&mut self, line: u64, socket: Arc<Socket>, ctx: &mut Context<Self>) {
-        let timer = ctx.after(IDLE_MAX, move |actor, _| drop(actor.lines.0.remove(&line)));
-        self.lines.0.insert(line, (socket, timer));
+    fn keep_line(&mut self, id: u64, socket: Arc<Socket>, ctx: &mut Context<Self>) {
+        let timer = ctx.after(IDLE_MAX, move |actor, _| drop(actor.lines.0.remove(&id)));
+        self.lines.0.insert(id, (socket, timer));
     }
 
-    fn line(&self, line: u64) -> Result<Arc<Socket>, Fault> {
-        let socket = self.lines.0.get(&line).map(|(socket, _)| Arc::clone(socket));
+    fn line(&self, id: u64) -> Result<Arc<Socket>, Fault> {
+        let socket = self.lines.0.get(&id).map(|(socket, _)| Arc::clone(socket));
         socket.ok_or_else(|| refused("the connection to the display was closed"))
     }
 }
@@ -115,8 +115,10 @@ impl Handler<ConnectDisplay> for InstanceActor {
         let connecting = async move {
             let guest = env.find_guest(instance).await?;
             let name = guest.ok_or_else(|| refused("the guest is not running"))?.name;
-            let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
-            let opened = ask(env, instance, "open the display", question).await?;
+            let request = async move |hypervisor: Arc<dyn Hypervisor>| {
+                hypervisor.display()?.open(instance).await
+            };
+            let opened = ask(env, instance, "open the display", request).await?;
             let socket = timeout(SERVER_TIME, connect(&opened, &name)).await.map_err(broken)??;
             Ok((socket, opened.ticket))
         };

@@ -17,12 +17,12 @@ pub(crate) async fn ask<T>(
     env: Arc<NodeEnv>,
     instance: InstanceUuid,
     attempted: &str,
-    question: impl AsyncFnOnce(Arc<dyn Hypervisor>) -> Result<T, HvError>,
+    request: impl AsyncFnOnce(Arc<dyn Hypervisor>) -> Result<T, HvError>,
 ) -> Result<T, Fault> {
-    let refused = |error| guest_fault(&error, attempted);
+    let to_fault = |error| guest_fault(&error, attempted);
     let guest = env.find_guest(instance).await?;
-    let guest = guest.ok_or(HvError::NotRunning { instance }).map_err(refused)?;
-    question(env.hypervisors.get(guest.hypervisor).map_err(refused)?).await.map_err(refused)
+    let guest = guest.ok_or(HvError::NotRunning { instance }).map_err(to_fault)?;
+    request(env.hypervisors.get(guest.hypervisor).map_err(to_fault)?).await.map_err(to_fault)
 }
 
 impl Handler<OpenDisplay> for InstanceActor {
@@ -33,9 +33,10 @@ impl Handler<OpenDisplay> for InstanceActor {
         ctx: &mut Context<Self>,
     ) {
         let instance = self.instance;
-        let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
-        let asked = ask(Arc::clone(&self.env), instance, "open the display", question);
-        ctx.spawn_then(asked, |_, answer, _| reply.send(answer));
+        let request =
+            async move |hypervisor: Arc<dyn Hypervisor>| hypervisor.display()?.open(instance).await;
+        let pending = ask(Arc::clone(&self.env), instance, "open the display", request);
+        ctx.spawn_then(pending, |_, result, _| reply.send(result));
     }
 }
 
@@ -52,11 +53,13 @@ impl Handler<QueryGuestAddresses> for InstanceActor {
             return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
         }
         let instance = self.instance;
-        let question = async move |it: Arc<dyn Hypervisor>| it.agent()?.addresses(instance).await;
-        let asked = ask(Arc::clone(&self.env), instance, "ask the guest agent", question);
-        ctx.spawn_then(asked, |actor, answer, _| {
+        let request = async move |hypervisor: Arc<dyn Hypervisor>| {
+            hypervisor.agent()?.addresses(instance).await
+        };
+        let pending = ask(Arc::clone(&self.env), instance, "ask the guest agent", request);
+        ctx.spawn_then(pending, |actor, result, _| {
             actor.asks_agent = false;
-            reply.send(answer);
+            reply.send(result);
         });
     }
 }

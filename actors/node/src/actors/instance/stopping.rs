@@ -30,11 +30,11 @@ impl InstanceActor {
     /// more time than the new one allows, and the new one is queued. Anything else is rejected.
     pub(crate) fn act_later(
         &mut self,
-        what: PastMaster,
+        action: PastMaster,
         forced: bool,
         reply: Reply<Result<Vec<String>, Fault>>,
     ) {
-        if let PastMaster::Stop { timeout, .. } = what
+        if let PastMaster::Stop { timeout, .. } = action
             && self.local_stops.len() < LOCAL_STOPS_MAX
             && self.env.stops.hurry(self.instance, timeout.into())
         {
@@ -49,10 +49,10 @@ impl InstanceActor {
     /// Runs the next queued local stop, if there is one.
     pub(crate) fn next_local_stop(&mut self, ctx: &mut Context<Self>) {
         let Some(LocalStop { until, forced, reply }) = self.local_stops.pop() else { return };
-        let left = until.saturating_duration_since(Instant::now());
-        let timeout = Millis(u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-        let what = PastMaster::Stop { timeout, after_another: true };
-        self.act_past_master(what, forced, reply, ctx);
+        let remaining = until.saturating_duration_since(Instant::now());
+        let timeout = Millis(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX));
+        let action = PastMaster::Stop { timeout, after_another: true };
+        self.act_past_master(action, forced, reply, ctx);
     }
 
     /// Cancels a job's call that is queued behind a local stop. Returns `false` if the call is not

@@ -116,14 +116,14 @@ impl NodeActor {
         }
         self.looks.at_work.insert(instance, false);
         let env = Arc::clone(&self.env);
-        let look = async move {
+        let query = async move {
             let hypervisor = env.hypervisors.get(kind)?;
             hypervisor.query(instance).await
         };
-        ctx.spawn_then(look, move |actor, found, ctx| {
+        ctx.spawn_then(query, move |actor, result, ctx| {
             let again = actor.looks.at_work.remove(&instance).unwrap_or(false);
-            match found {
-                Ok(found) => actor.guest_seen(kind, instance, found, ctx),
+            match result {
+                Ok(report) => actor.guest_seen(kind, instance, report, ctx),
                 // The next event or the next listing polls the guest again.
                 Err(error) => actor.unreadable(unreadable_guest(instance, kind, &error), ctx),
             }
@@ -140,12 +140,12 @@ impl NodeActor {
     }
 
     /// Logs only new or changed entries, because all guests are listed every minute.
-    pub(crate) fn log_unreadable(&self, now: &[UnreadableGuest]) {
+    pub(crate) fn log_unreadable(&self, guests: &[UnreadableGuest]) {
         let known = self.feed.as_ref().map(FeedState::unreadable);
         let is_new = |guest: &&UnreadableGuest| {
             known.and_then(|known| known.get(&guest.instance)) != Some(*guest)
         };
-        for UnreadableGuest { instance, hypervisor, reason } in now.iter().filter(is_new) {
+        for UnreadableGuest { instance, hypervisor, reason } in guests.iter().filter(is_new) {
             tracing::error!(
                 %instance,
                 %hypervisor,
@@ -159,12 +159,12 @@ impl NodeActor {
         &mut self,
         kind: HypervisorKind,
         instance: InstanceUuid,
-        found: Option<GuestReport>,
+        current: Option<GuestReport>,
         ctx: &mut Context<Self>,
     ) {
-        let runs = found.is_some();
+        let is_running = current.is_some();
         let signal = self.looks.signals.remove(&instance);
-        match found {
+        match current {
             Some(report) => {
                 let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
                 // A guest that has shut down lingers briefly. Do not overwrite the record of that.
@@ -174,16 +174,17 @@ impl NodeActor {
             }
             None => {
                 let known = self.feed.as_ref().and_then(|feed| feed.guest(instance));
-                let hidden = self.feed.as_ref().and_then(|feed| feed.unreadable().get(&instance));
+                let unreadable =
+                    self.feed.as_ref().and_then(|feed| feed.unreadable().get(&instance));
                 // It may run under another hypervisor by now.
                 if known.is_some_and(|known| known.hypervisor == kind && !is_kept(known))
-                    || hidden.is_some_and(|hidden| hidden.hypervisor == kind)
+                    || unreadable.is_some_and(|unreadable| unreadable.hypervisor == kind)
                 {
                     self.feed(FeedEvent::Gone(instance, signal), ctx);
                 }
             }
         }
-        self.tell_instance(instance, runs, ctx);
+        self.tell_instance(instance, is_running, ctx);
     }
 
     /// Drops the record of a user shutdown, because a job has now stopped the guest.
@@ -213,10 +214,10 @@ impl NodeActor {
         ctx.spawn_then(async move { list_all(&env).await }, |actor, listed, ctx| {
             let changed = actor.looks.changed_since_list.take().unwrap_or_default();
             match listed {
-                Ok(all) => actor.guests_listed(all, &changed, ctx),
+                Ok(listing) => actor.guests_listed(listing, &changed, ctx),
                 Err(fault) => {
-                    let why = fault.one_line();
-                    tracing::warn!(why, "the guests could not be listed");
+                    let reason = fault.one_line();
+                    tracing::warn!(reason, "the guests could not be listed");
                 }
             }
             if std::mem::take(&mut actor.looks.list_again) {
@@ -237,36 +238,38 @@ impl NodeActor {
         self.log_unreadable(&unreadable);
         let Some(feed) = &self.feed else { return };
         unreadable.extend(changed.iter().filter_map(|id| feed.unreadable().get(id).cloned()));
-        let known: BTreeMap<_, _> = feed.guests().map(|g| (g.instance, g.clone())).collect();
-        let mut now: BTreeMap<_, _> = guests.into_iter().map(|g| (g.instance, g)).collect();
+        let known: BTreeMap<_, _> =
+            feed.guests().map(|guest| (guest.instance, guest.clone())).collect();
+        let mut current: BTreeMap<_, _> =
+            guests.into_iter().map(|guest| (guest.instance, guest)).collect();
         // Unreadable guests keep their last known state.
         for guest in &unreadable {
-            now.extend(known.get(&guest.instance).map(|known| (guest.instance, known.clone())));
+            current.extend(known.get(&guest.instance).map(|known| (guest.instance, known.clone())));
         }
-        for kept in known.values().filter(|report| is_kept(report)) {
-            let listed = now.get(&kept.instance);
-            if listed.is_none_or(|listed| listed.epoch == kept.epoch) {
-                now.insert(kept.instance, kept.clone());
+        for shut_down in known.values().filter(|report| is_kept(report)) {
+            let listed = current.get(&shut_down.instance);
+            if listed.is_none_or(|listed| listed.epoch == shut_down.epoch) {
+                current.insert(shut_down.instance, shut_down.clone());
             }
         }
         for instance in changed {
             match known.get(instance) {
-                Some(report) => drop(now.insert(*instance, report.clone())),
-                None => drop(now.remove(instance)),
+                Some(report) => drop(current.insert(*instance, report.clone())),
+                None => drop(current.remove(instance)),
             }
         }
-        let differs: BTreeSet<_> = known
+        let differing: BTreeSet<_> = known
             .keys()
-            .chain(now.keys())
-            .filter(|instance| known.get(instance) != now.get(instance))
+            .chain(current.keys())
+            .filter(|instance| known.get(instance) != current.get(instance))
             .copied()
             .collect();
-        let runs =
-            |instance: &InstanceUuid| now.get(instance).is_some_and(|report| !is_kept(report));
-        for instance in &differs {
-            self.tell_instance(*instance, runs(instance), ctx);
+        let is_running =
+            |instance: &InstanceUuid| current.get(instance).is_some_and(|report| !is_kept(report));
+        for instance in &differing {
+            self.tell_instance(*instance, is_running(instance), ctx);
         }
-        let guests = now.into_values().collect();
+        let guests = current.into_values().collect();
         self.feed(FeedEvent::Listed { guests, unreadable }, ctx);
     }
 
@@ -275,7 +278,7 @@ impl NodeActor {
     pub(crate) fn tell_instance(
         &self,
         instance: InstanceUuid,
-        runs: bool,
+        is_running: bool,
         ctx: &mut Context<Self>,
     ) {
         if let Some(actor) = self.refs.instance(instance) {
@@ -283,14 +286,14 @@ impl NodeActor {
                 Ok(()) => return,
                 // The actor is passivated or restarting. Drop the ref, so that a new one is
                 // spawned.
-                Err(why) => {
-                    tracing::debug!(%instance, %why, "could not notify an instance actor");
+                Err(error) => {
+                    tracing::debug!(%instance, %error, "could not notify an instance actor");
                     self.refs.remove_instance(instance);
                 }
             }
         }
-        if runs && let Err(why) = activate(ctx.system(), &self.env, &self.refs, instance) {
-            tracing::warn!(%instance, %why, "a running guest has no actor");
+        if is_running && let Err(error) = activate(ctx.system(), &self.env, &self.refs, instance) {
+            tracing::warn!(%instance, %error, "a running guest has no actor");
         }
     }
 }

@@ -30,8 +30,8 @@ impl WallClock {
         Self { now: clock.now(), wall: clock.wall() }
     }
 
-    fn at(&self, moment: Instant) -> Timestamp {
-        Timestamp(in_us(self.wall.saturating_sub(self.now.saturating_duration_since(moment))))
+    fn at(&self, instant: Instant) -> Timestamp {
+        Timestamp(in_us(self.wall.saturating_sub(self.now.saturating_duration_since(instant))))
     }
 }
 
@@ -46,13 +46,13 @@ impl Handler<QueryFlight> for NodeActor {
     }
 }
 
-fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
-    let refuse = |code, text: String| Err(Fault::new(code, text));
-    let paths = match &asked.path {
+fn flight(system: &System, query: &QueryFlight) -> Result<Vec<FlightRow>, Fault> {
+    let reject = |code, text: String| Err(Fault::new(code, text));
+    let paths = match &query.path {
         None => system.actors().into_iter().map(|info| info.path).collect(),
         Some(text) => match ActorPath::new(text) {
             Ok(path) => vec![path],
-            Err(error) => return refuse(FaultCode::WrongInput, format!("path {text:?}: {error}")),
+            Err(error) => return reject(FaultCode::WrongInput, format!("path {text:?}: {error}")),
         },
     };
     let clock = WallClock::of(system);
@@ -60,9 +60,9 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
     let mut rows = Vec::new();
     for path in paths {
         let Some(records) = system.flight(&path) else {
-            if asked.path.is_some() {
+            if query.path.is_some() {
                 let text = format!("no actor exists at {path} on this node");
-                return refuse(FaultCode::UnknownEntity, text);
+                return reject(FaultCode::UnknownEntity, text);
             }
             // The actor has stopped since it was listed.
             continue;
@@ -77,7 +77,7 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
     // Newest first. The sort is stable, so an actor's records within a microsecond stay in order.
     rows.reverse();
     rows.sort_by_key(|row| std::cmp::Reverse(row.at));
-    rows.truncate(asked.limit.min(FLIGHT_ROWS_MAX) as usize);
+    rows.truncate(query.limit.min(FLIGHT_ROWS_MAX) as usize);
     Ok(rows)
 }
 
@@ -91,7 +91,7 @@ impl Handler<QueryLinks> for NodeActor {
         let clock = WallClock::of(ctx.system());
         let links = ctx.system().link().map(|link| link.traffic()).unwrap_or_default();
         let mut rows: Vec<LinkRow> = links.iter().map(|link| row(link, &clock)).collect();
-        rows.sort_by(|one, other| one.peer.cmp(&other.peer));
+        rows.sort_by(|left, right| left.peer.cmp(&right.peer));
         reply.send(Ok(LinkTable { now: clock.at(clock.now), rows }));
     }
 }

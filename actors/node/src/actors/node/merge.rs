@@ -9,10 +9,10 @@ use crate::actors::NodeActor;
 impl Handler<MoveToCluster> for NodeActor {
     fn handle(
         &mut self,
-        asked: MoveToCluster,
+        message: MoveToCluster,
         reply: Reply<Result<(), Fault>>,
         _ctx: &mut Context<Self>,
     ) {
-        reply.send(self.env.membership.move_to(&asked.token));
+        reply.send(self.env.membership.move_to(&message.token));
     }
 }

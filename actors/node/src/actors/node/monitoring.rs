@@ -32,11 +32,11 @@ const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel
 
 impl NodeActor {
     /// Takes a sample after `delay`, and then periodically for as long as this actor lives.
-    pub(crate) fn meter_later(&self, pause: Duration, ctx: &mut Context<Self>) {
+    pub(crate) fn meter_later(&self, delay: Duration, ctx: &mut Context<Self>) {
         if !self.env.machine.has_meters() {
             return;
         }
-        ctx.after(pause, move |actor, ctx| {
+        ctx.after(delay, move |actor, ctx| {
             let env = Arc::clone(&actor.env);
             let guests = actor.guests();
             let measuring = async move {
@@ -58,7 +58,7 @@ impl NodeActor {
                 if let Ok((machine, guests)) = measured {
                     actor.usage.add(actor.env.now(), machine, guests);
                 }
-                actor.meter_later((pause * 2).min(INTERVAL), ctx);
+                actor.meter_later((delay * 2).min(INTERVAL), ctx);
             });
         })
         .detach();

@@ -71,8 +71,8 @@ impl NodeActor {
         // A leader that needs a full report does not know about local overrides either.
         let is_full = matches!(report.events.first(), Some(ReportEvent::Full { .. }));
         let cluster = ctx.system().actor_ref::<Report>(cluster_path());
-        let asked = cluster.ask(report, REPORT_TIMEOUT);
-        ctx.spawn_then(asked, move |actor, answer, ctx| {
+        let request = cluster.ask(report, REPORT_TIMEOUT);
+        ctx.spawn_then(request, move |actor, answer, ctx| {
             let event = match answer {
                 Ok(Ok(ack)) => {
                     match ack {
@@ -90,8 +90,8 @@ impl NodeActor {
                     FeedEvent::Answered { attempt, ack }
                 }
                 Ok(Err(fault)) => {
-                    let why = fault.one_line();
-                    tracing::debug!(why, "the leader refused a report");
+                    let reason = fault.one_line();
+                    tracing::debug!(reason, "the leader refused a report");
                     FeedEvent::Failed { attempt }
                 }
                 Err(error) => {
@@ -108,7 +108,7 @@ impl NodeActor {
     pub(crate) fn report_local(&self, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
-        let telling = async move {
+        let send = async move {
             let read = env.journal("read the local records", |journal| {
                 Ok((journal.local_acts()?, journal.last_starts()?))
             });
@@ -120,19 +120,19 @@ impl NodeActor {
             let known = starts.iter().map(|start| (start.spec.instance, start.spec.epoch));
             let report = ReportLocal { node: env.node, acts, known: known.collect() };
             let answer = cluster.ask(report, REPORT_TIMEOUT).await;
-            let LocalReported { reign, left } =
+            let LocalReported { reign: term, left } =
                 answer.map_err(|error| Fault::from_ask(&error))??;
             if left.is_empty() {
                 return Ok(());
             }
-            let forget = move |journal: &Journal| journal.forget_starts(reign, left);
+            let forget = move |journal: &Journal| journal.forget_starts(term, left);
             let forgotten = env.journal("forget instances that have left", forget).await;
             forgotten.map_err(|error| error.fault("forget instances that have left"))
         };
-        ctx.spawn_then(telling, |_, told: Result<(), Fault>, _| {
-            if let Err(fault) = told {
+        ctx.spawn_then(send, |_, result: Result<(), Fault>, _| {
+            if let Err(fault) = result {
                 tracing::debug!(
-                    why = fault.one_line(),
+                    reason = fault.one_line(),
                     "could not report local events to the master"
                 );
             }
@@ -152,19 +152,19 @@ impl NodeActor {
     pub(crate) fn settle_local_acts(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let guests = guests.to_vec();
-        let settling = async move {
-            let settle = move |journal: &Journal| {
+        let resolve_all = async move {
+            let resolve = move |journal: &Journal| {
                 for (number, end) in ends_of_open(&journal.local_acts()?, &guests) {
                     journal.end_local(number, end)?;
                 }
                 Ok(())
             };
-            env.journal("settle local actions", settle).await
+            env.journal("settle local actions", resolve).await
         };
-        ctx.spawn_then(settling, |_, settled, _| {
-            if let Err(error) = settled {
-                let why = error.fault("find out how local actions ended").one_line();
-                tracing::warn!(why, "the outcome of some local actions is still unknown");
+        ctx.spawn_then(resolve_all, |_, result, _| {
+            if let Err(error) = result {
+                let reason = error.fault("find out how local actions ended").one_line();
+                tracing::warn!(reason, "the outcome of some local actions is still unknown");
             }
         });
     }
@@ -221,8 +221,8 @@ impl NodeActor {
             match measured {
                 Ok(info) => actor.feed(FeedEvent::Info(info), ctx),
                 Err(fault) => {
-                    let why = fault.one_line();
-                    tracing::warn!(why, "could not measure the node's resources");
+                    let reason = fault.one_line();
+                    tracing::warn!(reason, "could not measure the node's resources");
                 }
             }
         });

@@ -50,25 +50,26 @@ const KEPT: Duration = Duration::from_secs(31 * 24 * 3600);
 impl Handler<RunOnce> for NodeActor {
     fn handle(
         &mut self,
-        asked: RunOnce,
+        request: RunOnce,
         reply: Reply<Result<RunProgress, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
-        ctx.spawn_then(async move { run_once(&env, asked).await }, |_, it, _| reply.send(it));
+        let run = async move { run_once(&env, request).await };
+        ctx.spawn_then(run, |_, progress, _| reply.send(progress));
     }
 }
 
-async fn run_once(env: &NodeEnv, asked: RunOnce) -> Result<RunProgress, Fault> {
-    let _turn = env.run_turn.lock().await;
-    let dir = env.state_dir.join(RUNS).join(asked.run.to_string());
-    if let Some(wanted) = asked.shell
+async fn run_once(env: &NodeEnv, request: RunOnce) -> Result<RunProgress, Fault> {
+    let _guard = env.run_turn.lock().await;
+    let dir = env.state_dir.join(RUNS).join(request.run.to_string());
+    if let Some(spec) = request.shell
         && env.on_path(ATTEMPTED, &dir, begin).await?
     {
-        tracing::info!(command = wanted.command, "starting a command for an administrator");
-        let seconds = wanted.timeout.0.div_ceil(1000).max(1).to_string();
-        let words = ["-c", WRAPPER, "sh", &wanted.command, &seconds];
-        let command = shell(env).args(words).arg(dir.join(STATUS));
+        tracing::info!(command = spec.command, "starting a command for an administrator");
+        let seconds = spec.timeout.0.div_ceil(1000).max(1).to_string();
+        let args = ["-c", WRAPPER, "sh", &spec.command, &seconds];
+        let command = shell(env).args(args).arg(dir.join(STATUS));
         // If the command exited at once, it has written its status. If it never started, the run
         // counts as interrupted.
         match env.programs.spawn_daemon(command, &dir.join(OUTPUT)).await {
@@ -97,8 +98,8 @@ fn begin(dir: &Path) -> io::Result<bool> {
     }
     durable::create_dir(dir)?;
     let now = dir.metadata()?.modified()?;
-    let all = std::fs::read_dir(dir.parent().unwrap_or(dir))?;
-    for other in all.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()? {
+    let entries = std::fs::read_dir(dir.parent().unwrap_or(dir))?;
+    for other in entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()? {
         if is_running(&other)? && !other.join(STATUS).try_exists()? {
             let text = format!("an earlier command is still running; see {}", other.display());
             return Err(io::Error::other(text));
@@ -124,7 +125,7 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
     // Check the process first, because the status is written before the process exits.
     let is_running = is_running(dir)?;
     let status = durable::read(&dir.join(STATUS))?;
-    let state = match status.and_then(|it| str::from_utf8(&it).ok()?.trim().parse().ok()) {
+    let state = match status.and_then(|bytes| str::from_utf8(&bytes).ok()?.trim().parse().ok()) {
         Some(status) => RunState::Ended(Ran { status, output: end_of(&dir.join(OUTPUT))? }),
         None if is_running => RunState::Running,
         None => RunState::Interrupted,
@@ -134,14 +135,14 @@ fn progress(dir: &Path) -> io::Result<RunProgress> {
 
 fn end_of(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
-    let mut end = Vec::new();
+    let mut tail = Vec::new();
     let skipped = file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX);
     file.seek(SeekFrom::Start(skipped))?;
-    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end)?;
-    let end = String::from_utf8_lossy(&end);
+    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut tail)?;
+    let tail = String::from_utf8_lossy(&tail);
     Ok(match skipped {
-        0 => end.into_owned(),
-        _ => format!("[the beginning is in {}]\n{end}", path.display()),
+        0 => tail.into_owned(),
+        _ => format!("[the beginning is in {}]\n{tail}", path.display()),
     })
 }
 
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_a_reboot_has_cut_off_does_not_begin_again() {
+    fn a_run_interrupted_by_a_reboot_does_not_restart() {
         let runs = tempfile::tempdir().expect("made");
         let dir = runs.path().join("one");
         assert!(begin(&dir).expect("recorded"));
@@ -165,8 +166,8 @@ mod tests {
         use gantry_host::{Command, CommandRunner as _, RealRunner};
         let dir = tempfile::tempdir().expect("made");
         let has_run = async || {
-            let words = ["-c", WRAPPER, "sh", "true", "60"];
-            let wrapper = Command::new("/bin/sh").args(words).arg(dir.path().join(STATUS));
+            let args = ["-c", WRAPPER, "sh", "true", "60"];
+            let wrapper = Command::new("/bin/sh").args(args).arg(dir.path().join(STATUS));
             let _fails = RealRunner.run(wrapper.env("GANTRY_PID", i32::MAX.to_string())).await;
             dir.path().join(STATUS).exists()
         };
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn no_run_begins_beside_another_one() {
+    fn runs_do_not_overlap() {
         let runs = tempfile::tempdir().expect("made");
         let first = runs.path().join("one");
         let second = runs.path().join("two");
@@ -186,6 +187,6 @@ mod tests {
             .expect("written");
         begin(&second).expect_err("the first one runs");
         std::fs::write(first.join(STATUS), "0\n").expect("written");
-        assert!(begin(&second).expect("the refusal has not used it up"));
+        assert!(begin(&second).expect("a rejected run can be retried"));
     }
 }

@@ -18,15 +18,15 @@ use crate::env::NodeEnv;
 impl Handler<StandDown> for NodeActor {
     fn handle(
         &mut self,
-        order: StandDown,
+        message: StandDown,
         reply: Reply<Result<Vec<String>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let env = Arc::clone(&self.env);
         let stopping = async move {
             // Do not wait for the lock: a delayed request could run when the node is online again.
-            let Ok(_turn) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
-            obey(&env, order.reign).await?;
+            let Ok(_guard) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
+            obey(&env, message.reign).await?;
             stop_all(&env).await
         };
         ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));
@@ -51,5 +51,8 @@ async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
             Err(error) => failure = Some(Fault::from_error(error.code(), "stop a replica", &error)),
         }
     }
-    failure.map_or(Ok(stopped), Err)
+    match failure {
+        Some(fault) => Err(fault),
+        None => Ok(stopped),
+    }
 }

@@ -22,66 +22,70 @@ use crate::shell::run;
 impl Handler<RunShell> for NodeActor {
     fn handle(
         &mut self,
-        asked: RunShell,
+        message: RunShell,
         reply: Reply<Result<Ran, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        tracing::info!(command = asked.command, "running a command for an administrator");
+        tracing::info!(command = message.command, "running a command for an administrator");
         let env = Arc::clone(&self.env);
         let running = async move {
-            run(&env, &["/bin/sh", "-c", &asked.command], asked.timeout.into()).await
+            run(&env, &["/bin/sh", "-c", &message.command], message.timeout.into()).await
         };
-        ctx.spawn_then(running, |_, ran, _| reply.send(ran));
+        ctx.spawn_then(running, |_, result, _| reply.send(result));
     }
 }
 
 impl Handler<PutFile> for NodeActor {
-    fn handle(&mut self, piece: PutFile, reply: Reply<Result<(), Fault>>, ctx: &mut Context<Self>) {
+    fn handle(&mut self, chunk: PutFile, reply: Reply<Result<(), Fault>>, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
-        let attempted = format!("write {}", piece.path);
+        let attempted = format!("write {}", chunk.path);
         let writing = async move {
-            let written = env.on_disk("store a file", move || put(&piece)).await;
+            let written = env.on_disk("store a file", move || put(&chunk)).await;
             let written = written.map_err(|error| pool_fault(&error, &attempted))?;
-            written.map_err(|e| Fault::from_error(FaultCode::EnvironmentError, &attempted, &e))
+            written
+                .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))
         };
         ctx.spawn_then(writing, |_, written, _| reply.send(written));
     }
 }
 
-fn put(piece: &PutFile) -> io::Result<()> {
+fn put(chunk: &PutFile) -> io::Result<()> {
     // Replace the target of a symbolic link, not the link itself.
-    let path = std::fs::canonicalize(&piece.path).unwrap_or_else(|_| PathBuf::from(&piece.path));
+    let path = std::fs::canonicalize(&chunk.path).unwrap_or_else(|_| PathBuf::from(&chunk.path));
     let is_file = path.is_absolute() && (path.is_file() || !path.exists());
     let Some((dir, name)) = path.parent().zip(path.file_name()).filter(|_| is_file) else {
         return Err(io::Error::other("it is not the absolute path of a regular file"));
     };
     let prefix = format!(".{}.gantry-", name.to_string_lossy());
-    let partial = dir.join(format!("{prefix}{}", piece.transfer.simple()));
-    if piece.offset == 0 {
+    let partial = dir.join(format!("{prefix}{}", chunk.transfer.simple()));
+    if chunk.offset == 0 {
         let entries = std::fs::read_dir(dir)?.flatten();
-        for left in entries.filter(|it| it.file_name().to_string_lossy().starts_with(&prefix)) {
-            durable::remove(&left.path())?;
+        for stale in
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))
+        {
+            durable::remove(&stale.path())?;
         }
     }
-    append(piece, &partial, &path).inspect_err(|_| drop(std::fs::remove_file(&partial)))
+    append(chunk, &partial, &path).inspect_err(|_| drop(std::fs::remove_file(&partial)))
 }
 
-fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
+fn append(chunk: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     let mut file: File = OpenOptions::new()
         .append(true)
-        .create_new(piece.offset == 0)
+        .create_new(chunk.offset == 0)
         .mode(0o600)
         .custom_flags(nix::libc::O_NOFOLLOW)
         .open(partial)?;
-    if file.metadata()?.len() != piece.offset {
+    if file.metadata()?.len() != chunk.offset {
         return Err(io::Error::other("a part of the file was lost on the way"));
     }
-    file.write_all(&piece.bytes)?;
-    let Some(mode) = piece.mode else { return Ok(()) };
+    file.write_all(&chunk.bytes)?;
+    let Some(mode) = chunk.mode else { return Ok(()) };
     if let Ok(old) = path.metadata() {
         // The target may be the source of this copy, so leave an identical file untouched.
-        let is_alike = old.len() == file.metadata()?.len() && (old.mode() ^ mode) & 0o777 == 0;
-        if is_alike && has_same_content(path, partial)? {
+        let same_size_and_mode =
+            old.len() == file.metadata()?.len() && (old.mode() ^ mode) & 0o777 == 0;
+        if same_size_and_mode && has_same_content(path, partial)? {
             return durable::remove(partial);
         }
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
@@ -89,22 +93,22 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode & 0o777))?;
     file.sync_all()?;
     durable::rename(partial, path)?;
-    tracing::info!(path = piece.path, "stored a file for an administrator");
+    tracing::info!(path = chunk.path, "stored a file for an administrator");
     Ok(())
 }
 
 /// Compares two files, which must have the same length.
-fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
-    let mut one = BufReader::new(File::open(one)?);
-    let mut other = File::open(other)?;
+fn has_same_content(left: &Path, right: &Path) -> io::Result<bool> {
+    let mut left = BufReader::new(File::open(left)?);
+    let mut right = File::open(right)?;
     loop {
-        let ours = one.fill_buf()?;
-        let mut theirs = vec![0; ours.len()];
-        other.read_exact(&mut theirs)?;
-        if ours.is_empty() || ours != theirs {
-            return Ok(ours.is_empty());
+        let left_bytes = left.fill_buf()?;
+        let mut right_bytes = vec![0; left_bytes.len()];
+        right.read_exact(&mut right_bytes)?;
+        if left_bytes.is_empty() || left_bytes != right_bytes {
+            return Ok(left_bytes.is_empty());
         }
-        one.consume(theirs.len());
+        left.consume(right_bytes.len());
     }
 }
 
@@ -122,7 +126,7 @@ mod tests {
 
     // covers: S164
     #[test]
-    fn a_file_is_replaced_only_by_its_last_piece() {
+    fn a_file_is_replaced_only_by_its_last_chunk() {
         let dir = tempfile::tempdir().expect("made");
         let path = dir.path().join("hosts");
         let link = dir.path().join("link");
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_transfer_ends_an_unfinished_one_and_leaves_nothing_of_it() {
+    fn a_new_transfer_aborts_and_cleans_up_an_unfinished_one() {
         let dir = tempfile::tempdir().expect("made");
         let path = dir.path().join("hosts");
         put(&piece(&path, 1, 0, None)).expect("stored");

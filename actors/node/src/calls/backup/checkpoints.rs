@@ -32,16 +32,21 @@ fn marks_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
 /// Removes the checkpoints of this series except for `kept`, and those of removed repositories.
 /// Returns whether `kept` exists.
 async fn keep_only(
-    (marks, disk): (&dyn Marks, &Volume),
+    checkpoints: &dyn Marks,
+    disk: &Volume,
     new: &NewBackup,
     kept: Option<&str>,
 ) -> Result<bool, Failure> {
-    let all = marks.marks(disk).await?;
-    let is_other = |mark: &str| new.other_series.iter().any(|it| mark.starts_with(&prefix(*it)));
-    for mark in all.iter().filter(|it| Some(it.as_str()) != kept && !is_other(it)) {
-        marks.unmark(disk, mark).await?;
+    let existing = checkpoints.marks(disk).await?;
+    let is_in_other_series = |checkpoint: &str| {
+        new.other_series.iter().any(|series| checkpoint.starts_with(&prefix(*series)))
+    };
+    for checkpoint in &existing {
+        if Some(checkpoint.as_str()) != kept && !is_in_other_series(checkpoint) {
+            checkpoints.unmark(disk, checkpoint).await?;
+        }
     }
-    Ok(all.iter().any(|it| Some(it.as_str()) == kept))
+    Ok(existing.iter().any(|checkpoint| Some(checkpoint.as_str()) == kept))
 }
 
 /// A disk, with the checkpoint of its previous backup and its length in bytes at that time.
@@ -55,14 +60,16 @@ impl<'a> Marked<'a> {
     /// Removes the checkpoints that are no longer needed.
     pub(crate) async fn prepare(
         env: &NodeEnv,
-        (new, base): (&NewBackup, &Base),
-        (uuid, disk): &'a (DiskUuid, Volume),
+        new: &NewBackup,
+        base: &Base,
+        uuid: DiskUuid,
+        disk: &'a Volume,
     ) -> Result<Self, Failure> {
         let storage = env.storage.get(disk.template())?;
-        let since = base.continues(*uuid).map(|(id, bytes)| (name(new, id), bytes));
-        let kept = since.as_ref().map(|(mark, _)| mark.as_str());
-        let exists = keep_only((marks_of(&*storage)?, disk), new, kept).await?;
-        Ok(Self { uuid: *uuid, disk, since: since.filter(|_| exists) })
+        let since = base.continues(uuid).map(|(id, bytes)| (name(new, id), bytes));
+        let kept = since.as_ref().map(|(checkpoint, _)| checkpoint.as_str());
+        let exists = keep_only(marks_of(&*storage)?, disk, new, kept).await?;
+        Ok(Self { uuid, disk, since: since.filter(|_| exists) })
     }
 
     pub(crate) async fn set(&self, env: &NodeEnv, new: &NewBackup) -> Result<(), Failure> {
@@ -78,26 +85,26 @@ impl<'a> Marked<'a> {
         warnings: &mut Vec<String>,
     ) -> Result<DiskSource, Failure> {
         let Self { uuid, disk, since } = self;
-        let mark = name(new, new.id);
+        let checkpoint = name(new, new.id);
         let storage = env.storage.get(disk.template())?;
-        let marks = marks_of(&*storage)?;
+        let checkpoints = marks_of(&*storage)?;
         let mut file = if new.reads == BackupSource::Disks {
             open_disk(env, disk, false).await?
         } else {
-            let device = marks.open_mark(disk, &mark).await?;
+            let device = checkpoints.open_mark(disk, &checkpoint).await?;
             on_thread(env, move || File::open(device)).await?
         };
         let length = file.length()?;
-        let Some((old, _)) = since.filter(|(_, bytes)| *bytes == length) else {
+        let Some((previous, _)) = since.filter(|(_, bytes)| *bytes == length) else {
             return Ok(DiskSource { uuid, source: Box::new(file), is_incremental: false });
         };
         let (source, is_incremental): (Box<dyn Source>, _) =
-            match marks.changes(disk, [&old, &mark]).await {
+            match checkpoints.changes(disk, [&previous, &checkpoint]).await {
                 Ok(parts) => (Box::new(Parts(file, parts.into())), true),
                 Err(error) => {
                     let index = disk.index;
-                    let why = ErrorChain(&error);
-                    warnings.push(format!("All of disk {index} is read: {why}"));
+                    let reason = ErrorChain(&error);
+                    warnings.push(format!("All of disk {index} is read: {reason}"));
                     (Box::new(file), false)
                 }
             };
@@ -108,18 +115,19 @@ impl<'a> Marked<'a> {
 /// Keeps only the checkpoint of the latest complete backup.
 pub(crate) async fn release(
     env: &NodeEnv,
-    (new, disk): (&NewBackup, &Volume),
+    new: &NewBackup,
+    disk: &Volume,
     is_complete: bool,
 ) -> Result<(), Failure> {
     let storage = env.storage.get(disk.template())?;
-    let mark = name(new, new.id);
-    let Some(marks) = storage.capabilities().marks else { return Ok(()) };
+    let checkpoint = name(new, new.id);
+    let Some(checkpoints) = storage.capabilities().marks else { return Ok(()) };
     if !is_complete {
-        if marks.marks(disk).await?.contains(&mark) {
-            marks.unmark(disk, &mark).await?;
+        if checkpoints.marks(disk).await?.contains(&checkpoint) {
+            checkpoints.unmark(disk, &checkpoint).await?;
         }
-    } else if keep_only((marks, disk), new, Some(&mark)).await? {
-        marks.close_mark(disk, &mark).await?;
+    } else if keep_only(checkpoints, disk, new, Some(&checkpoint)).await? {
+        checkpoints.close_mark(disk, &checkpoint).await?;
     }
     Ok(())
 }

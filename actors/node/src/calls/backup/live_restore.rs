@@ -36,18 +36,17 @@ pub(crate) async fn lend(
     if env.loans.all().contains_key(&live.instance) {
         return Ok(());
     }
-    let mut lenders = Vec::new();
+    let mut exports = Vec::new();
     for (from, disk) in &live.disks {
         let listener = hypervisor.overlays()?.listen(live.instance, disk.uuid).await?;
         let repository = repository.clone();
         let name = live.name.clone();
         let id = live.id;
         let from = from.clone();
-        let start =
-            move || Lender::start(Archive::open(&repository)?, (&name, id, &from), listener);
-        lenders.push(backup::on_thread(env, start).await?);
+        let start = move || Lender::start(Archive::open(&repository)?, &name, id, &from, listener);
+        exports.push(backup::on_thread(env, start).await?);
     }
-    env.loans.all().insert(live.instance, lenders);
+    env.loans.all().insert(live.instance, exports);
     Ok(())
 }
 
@@ -67,20 +66,20 @@ pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failu
 pub(crate) async fn merge(
     env: &NodeEnv,
     live: &LiveRestore,
-    time: Duration,
+    time_slice: Duration,
 ) -> Result<Option<progress::Progress>, Failure> {
     let hypervisor = env.hypervisors.get(live.hypervisor)?;
-    let begun = Instant::now();
-    let mut patience = env.stops.patience(live.instance, DUMP_TIME);
+    let started_at = Instant::now();
+    let mut deadline = env.stops.patience(live.instance, DUMP_TIME);
     let mut last = Progress::default();
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
             if std::mem::replace(&mut last, progress) != progress {
                 gantry_host::stall::made();
             }
-            if patience.left() == Left::GivenUp {
+            if deadline.left() == Left::GivenUp {
                 return Err(Canceled.into());
-            } else if begun.elapsed() >= time {
+            } else if started_at.elapsed() >= time_slice {
                 return Ok(Some(as_progress(Activity::Restore, progress)));
             }
             tokio::time::sleep(LOOK_PAUSE).await;

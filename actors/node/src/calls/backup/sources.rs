@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::io::Read;
 
-use gantry_backup::{Archive, Base, Create, DiskSource, Head, NbdSource, Source, Work};
+use gantry_backup::{
+    Archive, BackupMetadata, Base, Create, DiskSource, Head, NbdSource, Source, Work,
+};
 use gantry_hv::{Freeze, HeldFor, Hypervisor, OpenViews, ViewRequest, ViewedDisk};
 use gantry_model::config::{Capture, Volume};
 use gantry_model::errors::Fault;
@@ -46,7 +48,8 @@ fn reads_guest(action: &BackupAction) -> bool {
 pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
     let files = scratch_files(env, uuid::Uuid::nil());
     let checked = on_thread(env, move || files.check_reserve()).await;
-    checked.map_err(|why| format!("there is no room for what the guest overwrites: {why}").into())
+    checked
+        .map_err(|error| format!("there is no room for what the guest overwrites: {error}").into())
 }
 
 pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
@@ -62,13 +65,14 @@ pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Res
 /// Quiesces the guest while the fleecing images are opened and the firmware's disks are read. After
 /// a failure, the caller must resume the guest.
 async fn capture(
-    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
     new: &NewBackup,
     request: &ViewRequest<'_>,
     firmware: Vec<File>,
 ) -> Result<(Freeze, OpenViews, Vec<Vec<u8>>), Failure> {
     let frozen = hypervisor.holds()?.hold(new.instance, HeldFor::Snapshot).await?;
-    let views = hypervisor.views()?.open(new.instance, request).await?;
+    let images = hypervisor.views()?.open(new.instance, request).await?;
     let read = |file: File| {
         let mut content = Vec::new();
         gantry_host::fs::sparse::drop_cache(&file)?;
@@ -79,44 +83,49 @@ async fn capture(
     });
     let contents = reading.await??;
     hypervisor.holds()?.release(new.instance).await?;
-    Ok((frozen, views, contents))
+    Ok((frozen, images, contents))
 }
 
 async fn of_guest(
-    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
     new: &NewBackup,
-    (series, base): (&str, &Base),
+    series: &str,
+    base: &Base,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     // An earlier attempt may have left the guest paused, and stale fleecing images.
     let_go(hypervisor, new.instance, &[]).await?;
-    let mut viewed = Vec::new();
+    let mut fleeced = Vec::new();
     let mut firmware = Vec::new();
     let mut sources = Vec::new();
-    let whole = |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
+    let full_source =
+        |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
     for (uuid, disk) in &new.disks {
         if disk.firmware.is_some() {
             firmware.push((*uuid, open_disk(env, disk, false).await?));
         } else if used_by(env, disk, ATTEMPTED).await.map_err(plain)?.is_some() {
             let since = base.continues(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
-            viewed.push(ViewedDisk { disk: *uuid, since });
+            fleeced.push(ViewedDisk { disk: *uuid, since });
         } else {
             // The disk was added without hotplug, so the guest does not use it.
-            sources.push(whole(*uuid, Box::new(open_disk(env, disk, false).await?)));
+            sources.push(full_source(*uuid, Box::new(open_disk(env, disk, false).await?)));
         }
     }
     let files = scratch_files(env, new.instance.0);
     let scratch = files.path("scratch");
     let mark = new.id.to_string();
     on_thread(env, move || files.create("scratch")).await?;
-    let request = ViewRequest { series, mark: &mark, scratch: &scratch, disks: &viewed };
+    let request = ViewRequest { series, mark: &mark, scratch: &scratch, disks: &fleeced };
     let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
-    let (frozen, views, contents) = capture((env, hypervisor), new, &request, firmware).await?;
-    sources.extend(ids.into_iter().zip(contents).map(|(id, it)| whole(id, Box::new(it))));
-    for (ViewedDisk { disk, .. }, bitmap) in viewed.into_iter().zip(views.bitmaps) {
-        let socket = views.socket.clone();
+    let (frozen, images, contents) = capture(env, hypervisor, new, &request, firmware).await?;
+    sources.extend(
+        ids.into_iter().zip(contents).map(|(id, content)| full_source(id, Box::new(content))),
+    );
+    for (ViewedDisk { disk, .. }, bitmap) in fleeced.into_iter().zip(images.bitmaps) {
+        let socket = images.socket.clone();
         let is_incremental = bitmap.is_some();
         let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
-        let source = Box::new(on_thread(env, connect).await?.in_pieces(views.piece_bytes));
+        let source = Box::new(on_thread(env, connect).await?.in_pieces(images.piece_bytes));
         sources.push(DiskSource { uuid: disk, source, is_incremental });
     }
     sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
@@ -125,30 +134,32 @@ async fn of_guest(
 
 /// Checkpoints the disks of a running guest, atomically if the hypervisor can quiesce the guest.
 async fn of_marks(
-    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
-    (new, base): (&NewBackup, &Base),
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
+    new: &NewBackup,
+    base: &Base,
     warnings: &mut Vec<String>,
 ) -> Result<(Freeze, Vec<DiskSource>), Failure> {
     let_go(hypervisor, new.instance, &[]).await?;
-    let mut all = Vec::new();
+    let mut disks = Vec::new();
     let mut sources = Vec::new();
     let mut frozen = Freeze::NotTried;
-    for disk in &new.disks {
-        all.push(Marked::prepare(env, (new, base), disk).await?);
+    for (uuid, disk) in &new.disks {
+        disks.push(Marked::prepare(env, new, base, *uuid, disk).await?);
     }
     match hypervisor.holds() {
-        Ok(holds) => frozen = holds.hold(new.instance, HeldFor::Snapshot).await?,
-        Err(_) if all.len() > 1 => warnings.push(format!(
+        Ok(quiesce) => frozen = quiesce.hold(new.instance, HeldFor::Snapshot).await?,
+        Err(_) if disks.len() > 1 => warnings.push(format!(
             "The disks are captured at different moments, because {} cannot hold a guest",
             hypervisor.kind()
         )),
         Err(_) => {}
     }
-    for disk in &all {
+    for disk in &disks {
         disk.set(env, new).await?;
     }
     let_go(hypervisor, new.instance, &[]).await?;
-    for disk in all {
+    for disk in disks {
         sources.push(disk.open(env, new, warnings).await?);
     }
     Ok((frozen, sources))
@@ -158,21 +169,23 @@ async fn of_marks(
 /// must not fail the backup.
 async fn of_disk(
     env: &NodeEnv,
-    (new, base): (&NewBackup, &Base),
-    pair @ (uuid, disk): &(gantry_model::ids::DiskUuid, Volume),
+    new: &NewBackup,
+    base: &Base,
+    uuid: gantry_model::ids::DiskUuid,
+    disk: &Volume,
     warnings: &mut Vec<String>,
 ) -> Result<DiskSource, Failure> {
-    let has_marks = env.storage.get(disk.template())?.capabilities().marks.is_some();
-    if has_marks && new.reads == BackupSource::Disks {
-        let marked = Marked::prepare(env, (new, base), pair).await?;
-        let Err(error) = marked.set(env, new).await else {
-            return marked.open(env, new, warnings).await;
+    let has_checkpoints = env.storage.get(disk.template())?.capabilities().marks.is_some();
+    if has_checkpoints && new.reads == BackupSource::Disks {
+        let checkpointed = Marked::prepare(env, new, base, uuid, disk).await?;
+        let Err(error) = checkpointed.set(env, new).await else {
+            return checkpointed.open(env, new, warnings).await;
         };
         warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
     }
     let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
     let source = Box::new(Head(open_disk(env, disk, false).await?, length_max));
-    Ok(DiskSource { uuid: *uuid, source, is_incremental: false })
+    Ok(DiskSource { uuid, source, is_incremental: false })
 }
 
 /// Starts a backup. Returns `None` if an earlier attempt has completed it.
@@ -186,7 +199,7 @@ pub(crate) async fn begin(
     let id = new.id;
     let full = new.full;
     let find = move || {
-        let base = (!archive.has(&name, id)?).then(|| Base::of(&archive, (&name, id), full));
+        let base = (!archive.has(&name, id)?).then(|| Base::of(&archive, &name, id, full));
         Ok(base.transpose()?.map(|base| (archive, base)))
     };
     let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
@@ -195,27 +208,26 @@ pub(crate) async fn begin(
     let mut sources = Vec::new();
     if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
         let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(plain)?;
-        let node = (env, &*hypervisor);
         let frozen;
         (frozen, sources) = match new.reads {
-            BackupSource::Marks(_) => of_marks(node, (new, &base), warnings).await?,
-            _ => of_guest(node, new, (&archive.id().to_string(), &base)).await?,
+            BackupSource::Marks(_) => of_marks(env, &*hypervisor, new, &base, warnings).await?,
+            _ => of_guest(env, &*hypervisor, new, &archive.id().to_string(), &base).await?,
         };
         match frozen {
             Freeze::Frozen => capture = Capture::Frozen,
-            Freeze::Failed(why) => {
-                warnings.push(format!("The file systems were not frozen: {why}"));
+            Freeze::Failed(reason) => {
+                warnings.push(format!("The file systems were not frozen: {reason}"));
             }
             Freeze::NotTried => {}
         }
     } else {
-        for disk in &new.disks {
-            sources.push(of_disk(env, (new, &base), disk, warnings).await?);
+        for (uuid, disk) in &new.disks {
+            sources.push(of_disk(env, new, &base, *uuid, disk, warnings).await?);
         }
     }
-    let name = (new.instance, new.name.clone(), id, capture);
+    let metadata = BackupMetadata { uuid: new.instance, instance: new.name.clone(), id, capture };
     let config = new.config.clone();
-    let create = move || Create::new(archive, base, name, config, sources);
+    let create = move || Create::new(archive, base, metadata, config, sources);
     Ok(Some(Box::new(backup::on_thread(env, create).await?)))
 }
 
@@ -235,7 +247,7 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
                 warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
             }
             for (_, disk) in new.disks.iter().filter(|_| !are_snapshots) {
-                let released = checkpoints::release(env, (new, disk), is_done).await;
+                let released = checkpoints::release(env, new, disk, is_done).await;
                 warnings.extend(released.err().map(|error| ErrorChain(&*error).to_string()));
             }
             let is_opened = !matches!(new.reads, BackupSource::Marks(_));
@@ -244,8 +256,8 @@ pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool)
         BackupAction::Restore { disk, .. } => vec![&**disk],
         _ => Vec::new(),
     };
-    let runs = reads_guest(action);
-    for disk in disks.into_iter().filter(|disk| !(runs && disk.firmware.is_some())) {
+    let is_running = reads_guest(action);
+    for disk in disks.into_iter().filter(|disk| !(is_running && disk.firmware.is_some())) {
         if are_snapshots || matches!(used_by(env, disk, ATTEMPTED).await, Ok(None)) {
             if let Ok(storage) = env.storage.get(disk.template()) {
                 // If the disk stays open, detaching it reports the error.

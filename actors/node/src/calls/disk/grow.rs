@@ -17,29 +17,28 @@ use crate::faults::{disk_fault, guest_fault};
 
 /// Looks up a disk, and fails if it does not exist.
 async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
-    let place = || disk.location.to_string();
-    let missing = || StorageError::NotFound { disk: disk.uuid, place: place() };
+    let missing = || StorageError::NotFound { disk: disk.uuid, place: disk.location.to_string() };
     storage.find(disk).await?.ok_or_else(missing)
 }
 
 /// How large a disk is on this node, and how much it could grow.
 pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
-    let refused = |error| disk_fault(&error, &attempted);
+    let to_fault = |error| disk_fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;
 
-    let found = storage.find(disk).await.map_err(refused)?;
-    let free = storage.room(disk.location.pool()).await.map_err(refused)?.free;
-    let mut size = found.map(|found| MiB::whole(found.size_bytes));
-    let has_fraction = found.is_some_and(|found| found.size_bytes % MiB(1).bytes() != 0);
+    let volume = storage.find(disk).await.map_err(to_fault)?;
+    let free = storage.room(disk.location.pool()).await.map_err(to_fault)?.free;
+    let mut size = volume.map(|volume| MiB::whole(volume.size_bytes));
+    let has_fraction = volume.is_some_and(|volume| volume.size_bytes % MiB(1).bytes() != 0);
     if let Some(mirror) = storage.capabilities().mirror
         && size > Some(disk.size)
-        && mirror.state(disk).await.map_err(refused)?.role.is_none()
+        && mirror.state(disk).await.map_err(to_fault)?.role.is_none()
     {
         // The size was that of the replica's backing volume. No guest has seen its padding.
         size = Some(disk.size);
     }
-    let in_use = found.is_some_and(|found| found.in_use);
+    let in_use = volume.is_some_and(|volume| volume.in_use);
     Ok(Fact::DiskRoom(DiskRoom { size, has_fraction, free, in_use }))
 }
 
@@ -54,7 +53,8 @@ impl CallHandler for DiskGrow {
                     &attempted,
                 ));
             };
-            let size = async || storage.find(&self.disk).await.map(|found| Some(found?.size_bytes));
+            let size =
+                async || storage.find(&self.disk).await.map(|volume| Some(volume?.size_bytes));
             let old_size = size().await.map_err(|error| disk_fault(&error, &attempted))?;
             let grown = grow.grow(&self.disk).await;
             env.resources_changed.notify_one();
@@ -82,19 +82,19 @@ impl CallHandler for InstanceResizeDisk {
         async move {
             let disk = &self.disk;
             let attempted = format!("tell the guest the new size of {}", name_of(disk));
-            let refused = |error| guest_fault(&error, &attempted);
+            let to_fault = |error| guest_fault(&error, &attempted);
             let hypervisor = instance::hypervisor(env, self.hypervisor, &attempted)?;
-            if hypervisor.query(disk.instance).await.map_err(refused)?.is_none() {
+            if hypervisor.query(disk.instance).await.map_err(to_fault)?.is_none() {
                 return Ok(CallOutcome::default());
             }
             let Some(resize) = hypervisor.capabilities().disk_resize else {
                 let what = "notify a running guest of the new size of a disk";
-                return Err(refused(HvError::Unsupported { kind: self.hypervisor, what }));
+                return Err(to_fault(HvError::Unsupported { kind: self.hypervisor, what }));
             };
             let storage = storage_of(env, disk, &attempted)?;
-            let found = existing(storage.as_ref(), disk).await;
-            let found = found.map_err(|error| disk_fault(&error, &attempted))?;
-            resize.resize_disk(disk, found.size_bytes).await.map_err(refused)?;
+            let volume = existing(storage.as_ref(), disk).await;
+            let volume = volume.map_err(|error| disk_fault(&error, &attempted))?;
+            resize.resize_disk(disk, volume.size_bytes).await.map_err(to_fault)?;
             Ok(CallOutcome::default())
         }
         .boxed()

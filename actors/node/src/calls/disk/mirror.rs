@@ -111,7 +111,8 @@ impl CallHandler for DiskChangeReplica {
                 // A replica whose storage has failed has written everything to its peer, so it
                 // passes.
                 let trouble = state(env, &self.disk, &attempted).await?.trouble;
-                let Some(trouble) = trouble.filter(|it| *it != ReplicaTrouble::StorageFailed)
+                let Some(trouble) =
+                    trouble.filter(|trouble| *trouble != ReplicaTrouble::StorageFailed)
                 else {
                     return report(env).await;
                 };
@@ -165,7 +166,7 @@ impl CallHandler for NodeReportReplicas {
 
 /// The outcome of a wait that returns before the sync is complete. The missing data has shrunk from
 /// `before` to `missing` within `took`.
-fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> CallOutcome {
+fn progress(disk: &Volume, before: MiB, missing: MiB, took: Duration) -> CallOutcome {
     let done = MiB(disk.size.0.saturating_sub(missing.0));
     let copied = MiB(before.0.saturating_sub(missing.0).max(1));
     let progress =
@@ -178,11 +179,11 @@ impl CallHandler for DiskAwaitSync {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let disk = &self.disk;
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let attempted = format!("wait until {} is in sync", name_of(disk));
-            let mut most = MiB(0);
-            let mut last = None;
-            let mut since = begun;
+            let mut missing_max = MiB(0);
+            let mut last_missing = None;
+            let mut changed_at = started_at;
             let mut reconnected = false;
             loop {
                 let MirrorState { role, in_sync, missing, trouble, .. } =
@@ -200,18 +201,20 @@ impl CallHandler for DiskAwaitSync {
                     change(env, disk, &ReplicaChange::Connect, &attempted).await?;
                     continue;
                 }
-                most = most.max(missing);
-                let is_due =
-                    self.report_after.is_some_and(|it| begun.elapsed() >= Duration::from(it));
-                if is_due && missing < most && trouble.is_none() {
-                    return Ok(progress(disk, (most, missing), begun.elapsed()));
+                missing_max = missing_max.max(missing);
+                let is_due = self
+                    .report_after
+                    .is_some_and(|delay| started_at.elapsed() >= Duration::from(delay));
+                if is_due && missing < missing_max && trouble.is_none() {
+                    return Ok(progress(disk, missing_max, missing, started_at.elapsed()));
                 }
-                if last.replace(missing) != Some(missing) {
-                    since = Instant::now();
+                if last_missing.replace(missing) != Some(missing) {
+                    changed_at = Instant::now();
                     gantry_host::stall::made();
                 }
-                let is_hopeless = trouble.is_some_and(|it| it != ReplicaTrouble::Disconnected);
-                if is_hopeless || since.elapsed() >= SYNC_STILL_MAX {
+                let is_fatal =
+                    trouble.is_some_and(|trouble| trouble != ReplicaTrouble::Disconnected);
+                if is_fatal || changed_at.elapsed() >= SYNC_STILL_MAX {
                     let disk = disk.uuid;
                     let waited_s = SYNC_STILL_MAX.as_secs();
                     let error = match trouble {

@@ -41,19 +41,19 @@ pub(crate) async fn units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Faul
 
 /// All external storage providers.
 pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
-    let refused = |error| disk_fault(&error, "list storage providers");
-    let storage = env.storage.get(DiskTemplate::Ext).map_err(refused)?;
-    let able =
+    let to_fault = |error| disk_fault(&error, "list storage providers");
+    let storage = env.storage.get(DiskTemplate::Ext).map_err(to_fault)?;
+    let registry =
         storage.capabilities().providers.ok_or(StorageError::NotRegistered(DiskTemplate::Ext));
-    able.map_err(refused)?.providers().await.map(Fact::Providers).map_err(refused)
+    registry.map_err(to_fault)?.providers().await.map(Fact::Providers).map_err(to_fault)
 }
 
 /// All logical volumes.
 pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
-    let refused = |error| disk_fault(&error, "list volumes");
-    let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
-    let volumes = groups(&*storage).map_err(refused)?.volumes().await;
-    volumes.map(Fact::Volumes).map_err(refused)
+    let to_fault = |error| disk_fault(&error, "list volumes");
+    let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
+    let volumes = groups(&*storage).map_err(to_fault)?.volumes().await;
+    volumes.map(Fact::Volumes).map_err(to_fault)
 }
 
 /// Both calls are idempotent and fast, so repeating them is simpler than checking their outcome.
@@ -65,10 +65,10 @@ impl CallHandler for StorageModify {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("change device {}", self.name);
-            let refused = |error| disk_fault(&error, &attempted);
-            let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
-            let groups = groups(&*storage).map_err(refused)?;
-            groups.set_allocatable(&self.name, self.allocatable).await.map_err(refused)?;
+            let to_fault = |error| disk_fault(&error, &attempted);
+            let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
+            let groups = groups(&*storage).map_err(to_fault)?;
+            groups.set_allocatable(&self.name, self.allocatable).await.map_err(to_fault)?;
             env.resources_changed.notify_one();
             Ok(CallOutcome::default())
         }
@@ -84,10 +84,10 @@ impl CallHandler for StorageRepair {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let attempted = format!("repair volume group {}", self.group);
-            let refused = |error| disk_fault(&error, &attempted);
-            let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
-            let groups = groups(&*storage).map_err(refused)?;
-            groups.remove_missing(&self.group, self.remove_volumes).await.map_err(refused)?;
+            let to_fault = |error| disk_fault(&error, &attempted);
+            let storage = env.storage.get(DiskTemplate::Plain).map_err(to_fault)?;
+            let groups = groups(&*storage).map_err(to_fault)?;
+            groups.remove_missing(&self.group, self.remove_volumes).await.map_err(to_fault)?;
             env.resources_changed.notify_one();
             Ok(CallOutcome::default())
         }

@@ -77,7 +77,7 @@ impl CallHandler for DiskOffer {
                 let device = device_of(&*storage, &self.disk).await;
                 env.offers.set(
                     self.disk.uuid,
-                    Some((to, device.map_err(|it| disk_fault(&it, &attempted))?)),
+                    Some((to, device.map_err(|error| disk_fault(&error, &attempted))?)),
                 );
             }
             Ok(CallOutcome::default())
@@ -102,11 +102,11 @@ pub(crate) async fn send_part(
             on_thread(&env, move || PartReader::open(&device, part.bytes, part.compression))
                 .await?;
         loop {
-            let (back, frame) =
-                on_thread(&env, move || reader.frame().map(|it| (reader, it))).await?;
+            let (returned_reader, frame) =
+                on_thread(&env, move || reader.frame().map(|frame| (reader, frame))).await?;
             let Some(frame) = frame else { return Ok::<_, Failure>(stream.writer.finish().await?) };
             stream.writer.write(frame).await?;
-            reader = back;
+            reader = returned_reader;
         }
     };
     if let Err(error) = send.await {
@@ -142,7 +142,12 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     while !has_ended {
         let mut batch = Vec::new();
         has_ended = next_batch(&mut stream, &mut batch).await?;
-        let write = move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
+        let write = move || {
+            for bytes in &batch {
+                writer.write(bytes)?;
+            }
+            Ok(writer)
+        };
         writer = on_thread(env, write).await?;
     }
     on_thread(env, move || writer.finish()).await
@@ -154,14 +159,15 @@ impl CallHandler for DiskFetch {
             let attempted = format!("copy {} from offset {}", name_of(&self.disk), self.offset);
             refuse_in_use(env, &self.disk, &attempted).await?;
             let storage = storage_of(env, &self.disk, &attempted)?;
-            let device =
-                device_of(&*storage, &self.disk).await.map_err(|it| disk_fault(&it, &attempted))?;
-            let begun = tokio::time::Instant::now();
+            let device = device_of(&*storage, &self.disk)
+                .await
+                .map_err(|error| disk_fault(&error, &attempted))?;
+            let started_at = tokio::time::Instant::now();
             let sent = fetch(env, self, device).await.map_err(|error| {
                 Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                     .within(&*attempted)
             })?;
-            let elapsed = begun.elapsed();
+            let elapsed = started_at.elapsed();
             let activity = Activity::Copy { disk: self.disk.index };
             let done_bytes = self.offset.bytes() + self.size.bytes();
             let progress = Progress::new(activity, done_bytes, self.disk.size.bytes())

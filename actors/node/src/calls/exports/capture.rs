@@ -23,26 +23,29 @@ async fn take(
     call: &InstanceCapture,
     hypervisor: &dyn Hypervisor,
 ) -> Result<Option<String>, Fault> {
-    let refused = |error| guest_fault(&error, CAPTURE);
-    let report = hypervisor.query(call.instance).await.map_err(refused)?;
-    let runs = report.is_some_and(|report| !report.state.is_over());
+    let to_fault = |error| guest_fault(&error, CAPTURE);
+    let report = hypervisor.query(call.instance).await.map_err(to_fault)?;
+    let is_running = report.is_some_and(|report| !report.state.is_over());
     let warning = match hypervisor.holds() {
-        Ok(holds) if runs => match holds.hold(call.instance, HeldFor::Snapshot).await {
-            Ok(Freeze::Failed(why)) => Some(format!("The file systems were not frozen: {why}")),
-            held => held.map(|_| None).map_err(refused)?,
+        Ok(quiesce) if is_running => match quiesce.hold(call.instance, HeldFor::Snapshot).await {
+            Ok(Freeze::Failed(reason)) => {
+                Some(format!("The file systems were not frozen: {reason}"))
+            }
+            result => result.map(|_| None).map_err(to_fault)?,
         },
-        _ => (runs && call.disks.len() > 1).then(|| {
+        _ if is_running && call.disks.len() > 1 => {
             let kind = call.hypervisor;
-            format!(
+            Some(format!(
                 "The disks are captured at different moments, because {kind} cannot hold a guest"
-            )
-        }),
+            ))
+        }
+        _ => None,
     };
     for (origin, snapshot) in &call.disks {
         let attempted = format!("take a snapshot of {}", name_of(origin));
         let storage = storage_of(env, origin, &attempted)?;
         let taken = match storage.capabilities().snapshot {
-            Some(able) => able.snapshot(origin, snapshot.uuid).await,
+            Some(snapshots) => snapshots.snapshot(origin, snapshot.uuid).await,
             None => Err(StorageError::NoSnapshots(origin.template())),
         };
         taken.map_err(|error| disk_fault(&error, &attempted))?;
@@ -55,7 +58,7 @@ async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault
     let release = async || {
         let_go(hypervisor, call.instance, &[])
             .await
-            .map_err(|it| guest_fault(&it, "resume the guest"))
+            .map_err(|error| guest_fault(&error, "resume the guest"))
     };
     // An earlier attempt may have left the guest paused, and stale snapshots.
     release().await?;

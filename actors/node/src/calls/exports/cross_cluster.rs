@@ -57,9 +57,9 @@ enum Content {
     Disk(File),
 }
 
-async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
-    let offer = env.abroad.check(&wanted.secret)?;
-    if let Some(file) = &wanted.file {
+async fn content(env: &NodeEnv, request: &Wanted) -> Result<Content, Failure> {
+    let offer = env.abroad.check(&request.secret)?;
+    if let Some(file) = &request.file {
         let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
         return Ok(Content::Disk(open(env, disk.ok_or("there is no such disk")?).await?.0));
     }
@@ -73,15 +73,15 @@ async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
 }
 
 /// Serves a request on the source cluster.
-pub(crate) async fn serve(env: Arc<NodeEnv>, wanted: Wanted, mut stream: BulkStream) {
+pub(crate) async fn serve(env: Arc<NodeEnv>, request: Wanted, mut stream: BulkStream) {
     let env = &*env;
     let stream = &mut stream;
     let served = async {
-        let found = content(env, &wanted).await;
-        say(stream, found.as_ref().err()).await?;
-        match found {
+        let result = content(env, &request).await;
+        say(stream, result.as_ref().err()).await?;
+        match result {
             Ok(Content::Disk(file)) => {
-                let reader = DumpReader::new(file, u64::MAX, wanted.compression.min(9));
+                let reader = DumpReader::new(file, u64::MAX, request.compression.min(9));
                 return carry(env, Source::Here(reader), Sink::Stream(stream), Oversight::none())
                     .await;
             }
@@ -102,10 +102,10 @@ pub(crate) async fn connect(
     file: Option<String>,
     compression: u8,
 ) -> Result<(QuicLink, BulkStream), Failure> {
-    let [node, address, authority, secret] =
+    let [node, address, ca, secret] =
         HANDSHAKE.map(|key| handshake.reveal(key).unwrap_or_default());
     let node = NodeId(node.parse()?);
-    let identity = LinkIdentity::Joiner { authority: authority.parse()? };
+    let identity = LinkIdentity::Joiner { authority: ca.parse()? };
     let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;
     link.know(node, tokio::net::lookup_host(address).await?.collect());
     let header = gantry_wire::encode(&Wanted { secret: secret.to_owned(), file, compression })?;
@@ -142,7 +142,7 @@ async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
 /// Fetches the description of the offered instance from the source cluster.
 pub(crate) async fn look(handshake: &PrivateParams) -> Fact {
     match describe(handshake).await {
-        Ok(found) => Fact::Export(Some(Box::new(found))),
+        Ok(export) => Fact::Export(Some(Box::new(export))),
         Err(error) => Fact::No {
             reason: format!("cannot read from the other cluster: {}", ErrorChain(&*error)),
         },

@@ -79,8 +79,8 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
 pub(crate) struct Oversight<'a>(Patience, Option<&'a InstanceDump>);
 
 impl From<Patience> for Oversight<'_> {
-    fn from(patience: Patience) -> Self {
-        Self(patience, None)
+    fn from(deadline: Patience) -> Self {
+        Self(deadline, None)
     }
 }
 
@@ -100,12 +100,12 @@ pub(crate) async fn carry(
     env: &NodeEnv,
     mut source: Source<'_>,
     mut sink: Sink<'_>,
-    Oversight(mut patience, call): Oversight<'_>,
+    Oversight(mut deadline, call): Oversight<'_>,
 ) -> Result<(), Failure> {
     let mut reporter = call.map(|call| (call, Reporter::new(&env.remarks, call.disk.instance)));
     let mut has_ended = false;
     while !has_ended {
-        if patience.left() == Left::GivenUp {
+        if deadline.left() == Left::GivenUp {
             return Err(Canceled.into());
         }
         let mut batch = Vec::new();
@@ -126,7 +126,7 @@ pub(crate) async fn carry(
         sink = match sink {
             Sink::Here(mut writer) => {
                 let write =
-                    move || batch.iter().try_for_each(|it| writer.write(it)).map(|()| writer);
+                    move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
                 Sink::Here(on_thread(env, write).await?)
             }
             Sink::Stream(stream) => {
@@ -152,23 +152,23 @@ pub(crate) async fn carry(
 }
 
 /// Sends the status message: the text of `failure`, or nothing for success.
-pub(crate) async fn say(stream: &mut BulkStream, why: Option<&Failure>) -> Result<(), Failure> {
-    let why = why.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
-    let text = why.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
+pub(crate) async fn say(stream: &mut BulkStream, failure: Option<&Failure>) -> Result<(), Failure> {
+    let reason = failure.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
+    let text = reason.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
     Ok(stream.writer.write(text.collect()).await?)
 }
 
 /// Reads the status message. The inner result has the bytes that followed it, or the failure that
 /// the other node reported.
 pub(crate) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
-    let mut why = Vec::new();
-    while why.len() <= VERDICT_BYTES_MAX {
+    let mut reason = Vec::new();
+    while reason.len() <= VERDICT_BYTES_MAX {
         let Some(bytes) = stream.reader.read().await? else { break };
         let end = bytes.iter().position(|byte| *byte == END);
-        why.extend_from_slice(&bytes[..end.unwrap_or(bytes.len())]);
+        reason.extend_from_slice(&bytes[..end.unwrap_or(bytes.len())]);
         match end {
-            Some(end) if why.is_empty() => return Ok(Ok(bytes.slice(end + 1..))),
-            Some(_) => return Ok(Err(String::from_utf8_lossy(&why).into())),
+            Some(end) if reason.is_empty() => return Ok(Ok(bytes.slice(end + 1..))),
+            Some(_) => return Ok(Err(String::from_utf8_lossy(&reason).into())),
             None => {}
         }
     }
@@ -218,24 +218,23 @@ async fn export(
     bytes_max: u64,
 ) -> Result<(), Failure> {
     let dump = file_of(call, true);
-    let oversight = Oversight::of(env, call);
+    let control = Oversight::of(env, call);
     if call.keeper == env.node {
         let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
-        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, oversight)
-            .await;
+        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, control).await;
     }
     let mut stream =
         connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
     let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
-    match carry(env, source, Sink::Stream(&mut stream), oversight).await {
+    match carry(env, source, Sink::Stream(&mut stream), control).await {
         Ok(()) => tokio::select! {
             biased;
-            verdict = hear(&mut stream) => verdict?.map(drop),
+            status = hear(&mut stream) => status?.map(drop),
             () = allow_read_back(call.size) => Err("the other node did not finish".into()),
         },
         Err(error) if error.is::<Canceled>() || error.is::<io::Error>() => Err(error),
         Err(error) => match tokio::time::timeout(VERDICT_TIME, hear(&mut stream)).await {
-            Ok(Ok(Err(why))) => Err(why),
+            Ok(Ok(Err(reported))) => Err(reported),
             _ => Err(error),
         },
     }
@@ -252,22 +251,21 @@ async fn allow_read_back(size: MiB) {
 
 async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
     let dump = file_of(call, false);
-    let oversight = Oversight::of(env, call);
+    let control = Oversight::of(env, call);
     if let Some(handshake) = &call.foreign {
         let (_link, mut stream) =
             super::cross_cluster::connect(handshake, Some(dump.file), call.compression).await?;
         let first = hear(&mut stream).await??;
-        return carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight)
-            .await;
+        return carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), control).await;
     }
     if call.keeper == env.node {
         let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
-        return carry(env, source, Sink::Here(to), oversight).await;
+        return carry(env, source, Sink::Here(to), control).await;
     }
     let mut stream =
         connect::<DumpFile>(env.link.get(), call.keeper, &call.keeper_address, &dump).await?;
     let first = hear(&mut stream).await??;
-    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight).await
+    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), control).await
 }
 
 pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
@@ -283,8 +281,9 @@ pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
 async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
     let storage = storage_of(env, &call.disk, attempted)?;
     let bytes = call.size.bytes();
-    let device = device_of(&*storage, &call.disk).await.map_err(|it| disk_fault(&it, attempted))?;
-    let moved = async {
+    let device =
+        device_of(&*storage, &call.disk).await.map_err(|error| disk_fault(&error, attempted))?;
+    let transfer = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });
         let file = on_thread(env, move || File::options().read(true).write(writes).open(device));
         match call.direction {
@@ -295,11 +294,11 @@ async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<Call
             _ => export(env, call, file.await?, bytes).await,
         }
     };
-    let moved = moved.await;
+    let transferred = transfer.await;
     // If the device stays open, detaching it produces a warning.
     let _open = await_closed(&*storage, &call.disk).await;
     let warnings = detach_all(env, std::slice::from_ref(&call.disk)).await;
-    moved.map_err(|error| failed(&error, attempted))?;
+    transferred.map_err(|error| failed(&error, attempted))?;
     Ok(CallOutcome { warnings, ..CallOutcome::default() })
 }
 
@@ -313,7 +312,7 @@ async fn scripted(
     let [reader, writer] = [OwnedFd::from(reader), writer.into()].map(File::from);
     let imports = matches!(call.direction, DumpDirection::Import { .. });
     let (ours, theirs) = if imports { (writer, reader) } else { (reader, writer) };
-    let moving = async {
+    let transfer = async {
         if imports {
             import(env, call, DumpWriter::new(ours, DumpTarget::Pipe)).await
         } else {
@@ -321,13 +320,13 @@ async fn scripted(
         }
     };
     let pipe = os_script::Pipe { end: theirs, disk: call.disk.uuid };
-    let (ran, moved) = tokio::join!(os_script::run_on_disks(script, env, Some(pipe)), moving);
-    let Err(error) = moved else { return ran };
+    let (script_result, transferred) =
+        tokio::join!(os_script::run_on_disks(script, env, Some(pipe)), transfer);
+    let Err(error) = transferred else { return script_result };
     // Whichever side fails first makes the other side fail too.
     match error.downcast_ref::<io::Error>().map(io::Error::kind) {
-        Some(io::ErrorKind::BrokenPipe) => {
-            ran.and(Err(failed(&"the script did not read the whole dump".into(), attempted)))
-        }
+        Some(io::ErrorKind::BrokenPipe) => script_result
+            .and(Err(failed(&"the script did not read the whole dump".into(), attempted))),
         _ => Err(failed(&error, attempted)),
     }
 }

@@ -36,10 +36,10 @@ const SIGNATURE: &str = "signature";
 const HEADERS: &str = "headers";
 
 fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
-    let onward = if url.starts_with("https:") { "=https" } else { "=http,https" };
+    let protocols = if url.starts_with("https:") { "=https" } else { "=http,https" };
     let mut command = Command::new("/usr/bin/curl")
         .args(["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location"])
-        .args(["--proto-redir", onward, "--connect-timeout", "30", "--speed-time", "120"])
+        .args(["--proto-redir", protocols, "--connect-timeout", "30", "--speed-time", "120"])
         .arg("--output")
         .arg(files.path(part))
         .timeout(DOWNLOAD_TIME);
@@ -57,9 +57,10 @@ fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
     let content = env.content.clone();
     let files = files.clone();
     let download = async move {
-        for (part, place) in [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))]
+        for (part, location) in
+            [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))]
         {
-            let Some(url) = place.filter(|place| is_download(place)) else { continue };
+            let Some(url) = location.filter(|location| is_download(location)) else { continue };
             let command = curl(&url, &files, part);
             let files = files.clone();
             let file = content.work("begin a download", move || Ok(files.create(part))).await??;
@@ -70,7 +71,7 @@ fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
         }
         Ok::<(), DownloadError>(())
     };
-    download.map(|ended| ended.map_err(Arc::new)).boxed().shared()
+    download.map(|result| result.map_err(Arc::new)).boxed().shared()
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
@@ -94,15 +95,15 @@ pub(crate) async fn wait(
     env: &NodeEnv,
     image: ImageUuid,
     source: &ImageSource,
-    time: Duration,
+    timeout: Duration,
 ) -> Result<Option<Progress>, Failure> {
     let files = ImageFiles::of(&env.state_dir, image);
     let download =
         env.downloads.all().entry(image).or_insert_with(|| begin(env, &files, source)).clone();
-    match tokio::time::timeout(time, download).await {
-        Ok(ended) => {
+    match tokio::time::timeout(timeout, download).await {
+        Ok(result) => {
             env.downloads.end(image);
-            Ok(ended.map(|()| None)?)
+            Ok(result.map(|()| None)?)
         }
         Err(_) => on_thread(env, move || Ok(Some(progress(&files)))).await,
     }
@@ -111,12 +112,13 @@ pub(crate) async fn wait(
 /// Returns the path of `part` in the image's directory. A local file is copied there first, so that
 /// it cannot change after it was verified.
 fn locate(
-    place: &str,
-    (files, part): (&ImageFiles, &str),
+    location: &str,
+    files: &ImageFiles,
+    part: &str,
     allowed: &ImagePaths,
 ) -> io::Result<PathBuf> {
-    if !is_download(place) {
-        let file = open_allowed(Path::new(place), allowed)?;
+    if !is_download(location) {
+        let file = open_allowed(Path::new(location), allowed)?;
         BulkWriter::sparse(&files.create(part)?).copy(&file, file.metadata()?.len())?;
     }
     Ok(files.path(part))
@@ -128,12 +130,14 @@ pub(crate) async fn verify(
     files: &ImageFiles,
     source: &ImageSource,
 ) -> Result<(PathBuf, Vec<String>), Failure> {
-    let find = async |place: Option<&String>, part| {
-        let place = place.cloned();
+    let find = async |location: Option<&String>, part| {
+        let location = location.cloned();
         let files = files.clone();
         let allowed = env.content.images().clone();
-        on_thread(env, move || place.map(|it| locate(&it, (&files, part), &allowed)).transpose())
-            .await
+        on_thread(env, move || {
+            location.map(|location| locate(&location, &files, part, &allowed)).transpose()
+        })
+        .await
     };
     let image = find(Some(&source.image), IMAGE).await?.unwrap_or_default();
     let list = find(source.checksums.as_ref(), CHECKSUMS).await?;
@@ -157,7 +161,9 @@ pub(crate) async fn verify(
         let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
         expected.push(listed_checksum(&list, name).ok_or_else(missing)?.to_owned());
     }
-    notes.extend(expected.first().map(|_| "The checksum is correct".to_owned()));
+    if !expected.is_empty() {
+        notes.push("The checksum is correct".to_owned());
+    }
     let path = image.clone();
     let check =
         move || expected.iter().try_for_each(|sum| check_checksum(&File::open(&path)?, sum));

@@ -50,7 +50,7 @@ fn package_dir(env: &NodeEnv, spec: &GuestSpec) -> PathBuf {
 /// The paths of the instance's disks inside a Linux helper guest, whose boot disk comes first.
 fn disk_paths(spec: &GuestSpec, n_disks: usize) -> Vec<PathBuf> {
     let is_virtio =
-        matches!(&spec.hvparams, HvParams::Kvm(it) if it.disk_type == DiskType::Paravirtual);
+        matches!(&spec.hvparams, HvParams::Kvm(kvm) if kvm.disk_type == DiskType::Paravirtual);
     let prefix = if is_virtio { "/dev/vd" } else { "/dev/sd" };
     ('b'..='z').take(n_disks).map(|letter| format!("{prefix}{letter}").into()).collect()
 }
@@ -62,15 +62,15 @@ async fn pack(
     spec: &GuestSpec,
     script: &InstanceRunOsScript,
 ) -> Result<PathBuf, Failure> {
-    let all = os_script::definitions(env).await.map_err(|fault| fault.one_line())?;
-    let definition = usable(&all, &script.os)?;
+    let definitions = os_script::definitions(env).await.map_err(|fault| fault.one_line())?;
+    let definition = usable(&definitions, &script.os)?;
     let script = InstanceRunOsScript { secret: SecretParams::default(), ..script.clone() };
     let paths = disk_paths(spec, script.disks.len());
-    let mut variables = os_script::variables(&script, definition, (&paths, None));
+    let mut variables = os_script::variables(&script, definition, &paths, None);
     variables.insert("OS_SCRIPT".into(), "create_untrusted".into());
     let text: String = variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    let place = package_dir(env, spec);
-    let dir = place.clone();
+    let staging_dir = package_dir(env, spec);
+    let dir = staging_dir.clone();
     let target = definition.path.clone();
     let fill = move || {
         remove_dir(&dir)?;
@@ -81,13 +81,13 @@ async fn pack(
     on_thread(env, fill).await?;
     let package = files_of(env, spec).path("package");
     let tar = Command::new("/bin/tar").args(["--dereference", "-czf"]).arg(&package);
-    let tar = tar.args(["./environment", "./os"]).env("PATH", "/usr/bin:/bin").cwd(&place);
+    let tar = tar.args(["./environment", "./os"]).env("PATH", "/usr/bin:/bin").cwd(&staging_dir);
     env.programs.run(tar.timeout(PACK_TIME)).await?;
     Ok(package)
 }
 
 fn with_boot_disk(spec: &GuestSpec, image: &Path) -> GuestSpec {
-    let own = Volume {
+    let boot_disk = Volume {
         uuid: DiskUuid(spec.instance.0),
         instance: spec.instance,
         index: 0,
@@ -98,18 +98,19 @@ fn with_boot_disk(spec: &GuestSpec, image: &Path) -> GuestSpec {
         location: DiskLocation::File { path: image.display().to_string() },
     };
     let others = spec.disks.iter().map(|disk| Volume { index: disk.index + 1, ..disk.clone() });
-    GuestSpec { disks: [own].into_iter().chain(others).collect(), ..spec.clone() }
+    GuestSpec { disks: [boot_disk].into_iter().chain(others).collect(), ..spec.clone() }
 }
 
 /// Returns when the guest has shut itself down.
 async fn await_end(
-    (env, call): (&NodeEnv, &InstanceRunHelper),
+    env: &NodeEnv,
+    call: &InstanceRunHelper,
     mut events: Receiver<HvEvent>,
     answers: Option<&Answers>,
 ) -> Result<(), Failure> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let spec = &call.spec;
-    let mut patience = env.stops.patience(spec.instance, DUMP_TIME);
+    let mut deadline = env.stops.patience(spec.instance, DUMP_TIME);
     let has_asked = || answers.is_none_or(Answers::was_asked);
     loop {
         match tokio::time::timeout(LOOK_PAUSE, events.recv()).await {
@@ -129,20 +130,24 @@ async fn await_end(
             _ => {}
         }
         gantry_host::stall::made();
-        let startup = call.script.as_ref().map(|(_, time)| *time).filter(|_| !has_asked());
-        if patience.left() == Left::GivenUp {
+        let startup_timeout =
+            call.script.as_ref().map(|(_, timeout)| *timeout).filter(|_| !has_asked());
+        if deadline.left() == Left::GivenUp {
             return Err(Canceled.into());
-        } else if let Some(time) = startup.filter(|it| begun.elapsed() > Duration::from(*it)) {
-            let time = time.seconds();
-            return Err(format!("it did not ask the metadata service within {time} s").into());
-        } else if begun.elapsed() > Duration::from(call.timeout) {
+        } else if let Some(timeout) =
+            startup_timeout.filter(|timeout| started_at.elapsed() > Duration::from(*timeout))
+        {
+            let seconds = timeout.seconds();
+            return Err(format!("it did not ask the metadata service within {seconds} s").into());
+        } else if started_at.elapsed() > Duration::from(call.timeout) {
             return Err(format!("it did not shut down within {} s", call.timeout.seconds()).into());
         }
     }
 }
 
 async fn boot(
-    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
     call: &InstanceRunHelper,
     image: PathBuf,
 ) -> Result<(), Failure> {
@@ -162,14 +167,16 @@ async fn boot(
     if let Some(answers) = &answers {
         metadata::serve(env, &spec, Arc::clone(answers)).await?;
     }
-    await_end((env, call), events, answers.as_deref()).await
+    await_end(env, call, events, answers.as_deref()).await
 }
 
 /// Returns the last lines of the guest's console, unless the guest was given private or secret
 /// parameters, which it could have printed.
 async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Vec<String> {
-    let has_hidden =
-        call.script.as_ref().is_some_and(|(it, _)| os_script::hidden(it).names().next().is_some());
+    let has_hidden = call
+        .script
+        .as_ref()
+        .is_some_and(|(script, _)| os_script::hidden(script).names().next().is_some());
     let Some(console) = hypervisor.capabilities().console.filter(|_| !has_hidden) else {
         return Vec::new();
     };
@@ -181,7 +188,7 @@ async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Ve
 /// Kills the guest, removes its files and detaches its disks. Returns warnings.
 async fn end(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
     let hypervisor = env.hypervisors.get(spec.hvparams.kind())?;
-    if hypervisor.query(spec.instance).await?.is_some_and(|it| it.epoch == spec.epoch) {
+    if hypervisor.query(spec.instance).await?.is_some_and(|report| report.epoch == spec.epoch) {
         hypervisor.kill(spec.instance).await?;
     }
     env.resources_changed.notify_one();
@@ -196,15 +203,15 @@ async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fau
     let mut has_booted = false;
     let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ATTEMPTED)?;
     refuse_second(env, spec, ATTEMPTED).await?;
-    let image = (ImageUuid(spec.instance.0), call.image.as_str());
     let run = async |image| {
         has_booted = true;
-        boot((env, hypervisor), call, image).await
+        boot(env, hypervisor, call, image).await
     };
-    let ran = images::with_raw(env, image, spec.instance, run).await;
-    let ended = end(env, spec).await;
+    let image = ImageUuid(spec.instance.0);
+    let result = images::with_raw(env, image, call.image.as_str(), spec.instance, run).await;
+    let cleanup = end(env, spec).await;
     let notes = if has_booted { last_words(hypervisor, call).await } else { Vec::new() };
-    match ran.and(ended) {
+    match result.and(cleanup) {
         Ok(warnings) => Ok(CallOutcome { warnings, ..CallOutcome::with_notes(notes) }),
         Err(error) => {
             let code = failed(&error, ATTEMPTED).code;

@@ -16,12 +16,12 @@ impl CallHandler for InstanceHotplug {
         async move {
             let instance = self.instance;
             let attempted = "change the running guest";
-            let refused = |error| guest_fault(&error, attempted);
+            let to_fault = |error| guest_fault(&error, attempted);
             let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
-            let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {
+            let Some(guest) = hypervisor.query(instance).await.map_err(to_fault)? else {
                 return Ok(CallOutcome::default());
             };
-            let hotplug = || hypervisor.hotplug().map_err(refused);
+            let hotplug = || hypervisor.hotplug().map_err(to_fault);
             let mut notes = Vec::new();
             let changed = match &self.change {
                 Hotplug::AddDisk(volume) => {
@@ -39,7 +39,7 @@ impl CallHandler for InstanceHotplug {
                     hotplug()?
                         .unplug(instance, DeviceId::Disk(volume.uuid))
                         .await
-                        .map_err(refused)?;
+                        .map_err(to_fault)?;
                     notes = detach_all(env, std::slice::from_ref(volume)).await;
                     Ok(())
                 }
@@ -48,17 +48,17 @@ impl CallHandler for InstanceHotplug {
                 }
                 Hotplug::RemoveNic(nic) => hotplug()?.unplug(instance, DeviceId::Nic(*nic)).await,
                 Hotplug::Vcpus(vcpus) => {
-                    hypervisor.enlarge().map_err(refused)?.add_vcpus(instance, *vcpus).await
+                    hypervisor.enlarge().map_err(to_fault)?.add_vcpus(instance, *vcpus).await
                 }
                 Hotplug::Memory(memory) => {
-                    hypervisor.enlarge().map_err(refused)?.add_memory(instance, *memory).await
+                    hypervisor.enlarge().map_err(to_fault)?.add_memory(instance, *memory).await
                 }
                 Hotplug::Balloon(memory) => {
-                    hypervisor.balloon().map_err(refused)?.set_memory(instance, *memory).await
+                    hypervisor.balloon().map_err(to_fault)?.set_memory(instance, *memory).await
                 }
             };
             env.resources_changed.notify_one();
-            changed.map(|()| CallOutcome::with_notes(notes)).map_err(refused)
+            changed.map(|()| CallOutcome::with_notes(notes)).map_err(to_fault)
         }
         .boxed()
     }

@@ -46,11 +46,11 @@ struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
 impl Passage for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         let Self(env, instance, to) = *self;
-        let coming = Coming { instance, epoch: to.epoch };
+        let guest = Coming { instance, epoch: to.epoch };
         let open =
-            async move { Tunnels::of(env).open::<GuestDisk>(to.node, &to.address, coming).await };
-        let failed = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
-        open.map(move |opened| opened.map_err(failed)).boxed()
+            async move { Tunnels::of(env).open::<GuestDisk>(to.node, &to.address, guest).await };
+        let to_error = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
+        open.map(move |opened| opened.map_err(to_error)).boxed()
     }
 }
 
@@ -58,16 +58,16 @@ impl Passage for Tunnel<'_> {
 pub(crate) async fn await_copies(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
-    mut patience: Patience,
+    mut deadline: Patience,
 ) -> Result<Option<Progress>, Fault> {
-    let refused = |error| guest_fault(&error, ATTEMPTED);
+    let to_fault = |error| guest_fault(&error, ATTEMPTED);
     let mut last = Progress::default();
-    let copies = hypervisor.copies().map_err(refused)?;
-    while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
+    let copies = hypervisor.copies().map_err(to_fault)?;
+    while let Some(progress) = copies.progress(instance).await.map_err(to_fault)? {
         if std::mem::replace(&mut last, progress) != progress {
             gantry_host::stall::made();
         }
-        match patience.left() {
+        match deadline.left() {
             Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,
             Left::Nothing => return Ok(Some(progress)),
             Left::GivenUp => {
@@ -80,26 +80,27 @@ pub(crate) async fn await_copies(
 }
 
 async fn begin(
-    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    env: &NodeEnv,
+    hypervisor: &dyn Hypervisor,
     call: &InstanceCopyDisks,
     to: Option<&Receiver>,
 ) -> Result<(), Fault> {
-    let refused = |error| guest_fault(&error, ATTEMPTED);
-    let copies = hypervisor.copies().map_err(refused)?;
-    let mut all = Vec::new();
+    let to_fault = |error| guest_fault(&error, ATTEMPTED);
+    let copies = hypervisor.copies().map_err(to_fault)?;
+    let mut disk_copies = Vec::new();
     let tunnel = to.map(|to| Tunnel(env, call.instance, to));
     for (from, copy) in &call.disks {
         let target = match &tunnel {
             Some(tunnel) => CopyTarget::Remote(tunnel),
             None => {
                 let device =
-                    attach(env, copy, None).await.map_err(|it| disk_fault(&it, ATTEMPTED))?;
+                    attach(env, copy, None).await.map_err(|error| disk_fault(&error, ATTEMPTED))?;
                 CopyTarget::Disk(copy, device)
             }
         };
-        all.push(DiskCopy { from: *from, id: copy.uuid.0, target });
+        disk_copies.push(DiskCopy { from: *from, id: copy.uuid.0, target });
     }
-    copies.begin(call.instance, &all).await.map_err(refused)
+    copies.begin(call.instance, &disk_copies).await.map_err(to_fault)
 }
 
 /// Cancels all block copies, closes all fleecing images, and resumes the guest if it is quiesced.
@@ -108,12 +109,14 @@ pub(crate) async fn let_go(
     instance: InstanceUuid,
     unwanted: &[uuid::Uuid],
 ) -> Result<(), HvError> {
-    let (Ok(copies), Ok(holds)) = (hypervisor.copies(), hypervisor.holds()) else { return Ok(()) };
+    let (Ok(copies), Ok(quiescer)) = (hypervisor.copies(), hypervisor.holds()) else {
+        return Ok(());
+    };
     let mut abandoned = copies.abandon(instance, unwanted).await;
-    if let Ok(views) = hypervisor.views() {
-        abandoned = abandoned.and(views.close(instance).await);
+    if let Ok(fleecing) = hypervisor.views() {
+        abandoned = abandoned.and(fleecing.close(instance).await);
     }
-    holds.release(instance).await.and(abandoned)
+    quiescer.release(instance).await.and(abandoned)
 }
 
 /// Switches the guest to the copies, or kills it if that fails. The configuration already names the
@@ -153,13 +156,13 @@ impl CallHandler for InstanceCopyDisks {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let instance = self.instance;
-            let refused = |error| guest_fault(&error, ATTEMPTED);
+            let to_fault = |error| guest_fault(&error, ATTEMPTED);
             let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
             match &self.stage {
                 CopyStage::Run { to, report_after } => {
-                    begin((env, hypervisor), self, to.as_ref()).await?;
-                    let patience = env.stops.patience(instance, (*report_after).into());
-                    if let Some(sent) = await_copies(hypervisor, instance, patience).await? {
+                    begin(env, hypervisor, self, to.as_ref()).await?;
+                    let deadline = env.stops.patience(instance, (*report_after).into());
+                    if let Some(sent) = await_copies(hypervisor, instance, deadline).await? {
                         let progress = as_progress(Activity::LiveCopy, sent);
                         return Ok(Self::outcome(progress.done).with_progress(progress));
                     }
@@ -173,8 +176,8 @@ impl CallHandler for InstanceCopyDisks {
                     let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
                     let copies = self.disks.iter().map(|(_, copy)| copy);
                     let disks: Vec<_> = originals.iter().zip(copies).collect();
-                    let patience = env.stops.patience(instance, (*report_after).into());
-                    let next = verifier.verify(&disks, *offset, patience).await;
+                    let deadline = env.stops.patience(instance, (*report_after).into());
+                    let next = verifier.verify(&disks, *offset, deadline).await;
                     if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
                         let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
                         let progress = progress::Progress::new(Activity::Compare, next, total);
@@ -182,21 +185,21 @@ impl CallHandler for InstanceCopyDisks {
                     }
                 }
                 CopyStage::Hold => {
-                    let holds = hypervisor.holds().map_err(refused)?;
-                    holds.hold(instance, HeldFor::Switch).await.map_err(refused)?;
+                    let quiescer = hypervisor.holds().map_err(to_fault)?;
+                    quiescer.hold(instance, HeldFor::Switch).await.map_err(to_fault)?;
                 }
                 CopyStage::Switch => {
-                    let mut outcome = switch(hypervisor, self).await.map_err(refused)?;
+                    let mut outcome = switch(hypervisor, self).await.map_err(to_fault)?;
                     outcome.warnings.extend(reserve(env, self).await);
                     return Ok(outcome);
                 }
                 CopyStage::Abandon => {
                     let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
-                    let_go(hypervisor, instance, &unwanted).await.map_err(refused)?;
+                    let_go(hypervisor, instance, &unwanted).await.map_err(to_fault)?;
                 }
                 CopyStage::Arrive => {
-                    let arrived = async { hypervisor.copies()?.end_export(instance).await };
-                    arrived.await.map_err(|error| guest_fault(&error, "take the guest over"))?;
+                    let end_export = async { hypervisor.copies()?.end_export(instance).await };
+                    end_export.await.map_err(|error| guest_fault(&error, "take the guest over"))?;
                     let warnings = reserve(env, self).await;
                     return Ok(CallOutcome { warnings, ..CallOutcome::default() });
                 }
@@ -221,16 +224,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_tunnel_outlasts_a_guest_that_writes_nothing() {
+    async fn a_tunnel_stays_open_while_the_guest_writes_nothing() {
         let network = SimNetwork::new(1, SimConfig::default());
         let ids = [1, 2].map(|n| NodeId(uuid::Uuid::from_u128(n)));
         let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
         links[0].know(ids[1], vec![network.addr(ids[1])]);
-        let _taken = take_transfers(&links[1], "disk", Access::Peer);
+        let _transfers = take_transfers(&links[1], "disk", Access::Peer);
         let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
-        let stream = links[0].open_bulk(ids[1], open).await.expect("it is taken");
+        let stream = links[0].open_bulk(ids[1], open).await.expect("the peer accepts the stream");
         let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
         let an_hour = tokio::time::timeout(Duration::from_secs(3600), tunnel(ours, stream));
-        an_hour.await.expect_err("it is still open");
+        an_hour.await.expect_err("the tunnel is still open");
     }
 }

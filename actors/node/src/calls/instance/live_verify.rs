@@ -175,9 +175,9 @@ impl Verifier<'_> {
         self,
         disks: &[(&Volume, &Volume)],
         offset: u64,
-        patience: Patience,
+        deadline: Patience,
     ) -> Result<Option<u64>, Failure> {
-        let compared = self.compare(disks, offset, patience).await;
+        let compared = self.compare(disks, offset, deadline).await;
         // Detach all disks, because an interrupted attempt may have attached others.
         let detached = self.detach(disks).await;
         let next = compared?;
@@ -189,7 +189,7 @@ impl Verifier<'_> {
         self,
         disks: &[(&Volume, &Volume)],
         offset: u64,
-        mut patience: Patience,
+        mut deadline: Patience,
     ) -> Result<Option<u64>, Failure> {
         // An earlier attempt may have left the guest paused.
         self.hypervisor.holds()?.release(self.instance).await?;
@@ -199,7 +199,7 @@ impl Verifier<'_> {
             let rest = offset.saturating_sub(disk_start)..length;
             if !rest.is_empty() {
                 let pair = DiskPair::open(self, original, copy).await?;
-                if let Some(next) = pair.compare(rest, &mut patience).await? {
+                if let Some(next) = pair.compare(rest, &mut deadline).await? {
                     return Ok(Some(disk_start + next));
                 }
             }
@@ -255,7 +255,7 @@ impl<'a> DiskPair<'a> {
     async fn compare(
         &self,
         bytes: Range<u64>,
-        patience: &mut Patience,
+        deadline: &mut Patience,
     ) -> Result<Option<u64>, Failure> {
         let mut pending = Vec::new();
         let mut offset = bytes.start;
@@ -269,7 +269,7 @@ impl<'a> DiskPair<'a> {
             if pending.len() == PENDING_CHUNKS_MAX {
                 self.resolve(std::mem::take(&mut pending)).await?;
             }
-            match patience.left() {
+            match deadline.left() {
                 Left::Time(_) => {}
                 Left::Nothing => break,
                 Left::GivenUp => return Err(Canceled.into()),
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_remains_while_its_original_stays_and_its_copy_differs() {
+    fn a_differing_block_remains_while_its_original_is_unchanged() {
         assert_eq!(remaining_after(&reading([1, 2, 3], [1, 0, 3])), [11]);
         assert_eq!(remaining_after(&reading([7, 2, 9], [1, 5, 3])), [11]);
     }

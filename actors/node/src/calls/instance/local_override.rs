@@ -42,13 +42,13 @@ pub(crate) enum PastMaster {
 pub(crate) async fn act_past_master(
     env: &NodeEnv,
     instance: InstanceUuid,
-    what: PastMaster,
+    action: PastMaster,
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
     let guest = env.find_guest(instance).await?;
     let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
     let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
-    match what {
+    match action {
         PastMaster::Start => start(env, instance, guest, last, forced).await,
         PastMaster::Stop { after_another: true, .. } if guest.is_none() => {
             let note = "it was already being stopped; your timeout was applied as an upper limit";
@@ -71,11 +71,11 @@ async fn start(
             format!("this node has no record of how to start a guest of instance {instance}");
         return refuse(FaultCode::UnknownEntity, text);
     };
-    let is = |state| guest.as_ref().filter(|guest| guest.state == state);
-    let ended = is(GuestState::Shutdown);
+    let in_state = |state| guest.as_ref().filter(|guest| guest.state == state);
+    let shut_down = in_state(GuestState::Shutdown);
     // A guest that was left paused before its first instruction is resumed now.
-    let is_paused = is(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
-    if is(GuestState::Moved).or(is(GuestState::Leaving)).is_some() {
+    let is_paused = in_state(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
+    if in_state(GuestState::Moved).or(in_state(GuestState::Leaving)).is_some() {
         let text = format!(
             "instance {} has moved to another node, and may be running there; if you are sure \
              that it is not, stop what is left of it here, and start it again",
@@ -83,35 +83,35 @@ async fn start(
         );
         return refuse(FaultCode::WrongState, text);
     }
-    if let (Some(guest), None, false) = (&guest, ended, is_paused) {
+    if let (Some(guest), None, false) = (&guest, shut_down, is_paused) {
         let text =
             format!("instance {} is already running here (epoch {})", spec.name, guest.epoch);
         return refuse(FaultCode::WrongState, text);
     }
     if is_switching || (is_growing && !is_paused) {
-        let why = if is_switching {
+        let reason = if is_switching {
             "is being replaced by a copy, and only the master knows which one counts"
         } else {
             "has not finished growing, and the master may still wipe its new space"
         };
         let text = format!(
-            "a disk of instance {} {why}; start the instance with `gnt-instance startup`",
+            "a disk of instance {} {reason}; start the instance with `gnt-instance startup`",
             spec.name
         );
         return refuse(FaultCode::WrongState, text);
     }
-    let act = act_of(env, LocalActKind::Start, &spec.name, (instance, spec.epoch), forced);
-    recorded(env, act, async {
+    let action = act_of(env, LocalActKind::Start, &spec.name, instance, spec.epoch, forced);
+    recorded(env, action, async {
         let attempted = format!("start instance {}", spec.name);
         // The hypervisor still has the remains of the last run.
-        if let Some(ended) = ended {
-            stop_call(ended, None, Millis(0)).act(env).await?;
+        if let Some(shut_down) = shut_down {
+            stop_call(shut_down, None, Millis(0)).act(env).await?;
         }
         let hypervisor = env.hypervisors.get(spec.hvparams.kind());
         let hypervisor = hypervisor.map_err(|error| guest_fault(&error, &attempted))?;
         if !is_paused {
-            let again = hypervisor.start_again(instance, spec.epoch).await;
-            again.map_err(|error| guest_fault(&error, &attempted))?;
+            let allowed = hypervisor.start_again(instance, spec.epoch).await;
+            allowed.map_err(|error| guest_fault(&error, &attempted))?;
         }
         let start = InstanceStart { spec: spec.clone(), paused: false };
         let started = tokio::time::timeout(LOCAL_START_TIME_MAX, start.act(env)).await;
@@ -133,9 +133,8 @@ async fn stop(
     let Some(guest) = guest else {
         return Err(Fault::new(FaultCode::WrongState, "it does not run here"));
     };
-    let whose = (guest.instance, guest.epoch);
-    let act = act_of(env, LocalActKind::Stop, &guest.name, whose, forced);
-    recorded(env, act, stop_call(&guest, last, timeout).act(env)).await
+    let action = act_of(env, LocalActKind::Stop, &guest.name, guest.instance, guest.epoch, forced);
+    recorded(env, action, stop_call(&guest, last, timeout).act(env)).await
 }
 
 /// Kills a guest and releases its disks, without a record that would keep the watcher from starting
@@ -148,13 +147,13 @@ pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(),
 }
 
 fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> InstanceStop {
-    let of_this_run = last.filter(|last| last.spec.epoch == guest.epoch);
+    let current_start = last.filter(|last| last.spec.epoch == guest.epoch);
     InstanceStop {
         instance: guest.instance,
         hypervisor: guest.hypervisor,
         timeout,
         epoch: Some(guest.epoch),
-        disks: of_this_run.map(|last| last.spec.disks).unwrap_or_default(),
+        disks: current_start.map(|last| last.spec.disks).unwrap_or_default(),
     }
 }
 
@@ -162,7 +161,8 @@ fn act_of(
     env: &NodeEnv,
     kind: LocalActKind,
     name: &InstanceName,
-    (instance, epoch): (InstanceUuid, gantry_model::ids::RunEpoch),
+    instance: InstanceUuid,
+    epoch: gantry_model::ids::RunEpoch,
     forced: bool,
 ) -> LocalAct {
     let name = name.clone();
@@ -173,23 +173,24 @@ fn act_of(
 /// Journals the action, runs `effect`, and journals the result.
 async fn recorded(
     env: &NodeEnv,
-    act: LocalAct,
+    action: LocalAct,
     effect: impl Future<Output = Result<CallOutcome, Fault>>,
 ) -> Result<Vec<String>, Fault> {
-    let kind = act.kind;
-    let instance = act.instance;
-    let epoch = act.epoch;
+    let kind = action.kind;
+    let instance = action.instance;
+    let epoch = action.epoch;
     tracing::warn!(?kind, %instance, %epoch, "operating on a guest without the master");
-    let begun = env.journal("begin a local action", move |journal| journal.begin_local(&act)).await;
+    let begun =
+        env.journal("begin a local action", move |journal| journal.begin_local(&action)).await;
     let number = begun.map_err(|error| error.fault("record the planned action"))?;
-    let done = effect.await;
-    let end = match &done {
+    let result = effect.await;
+    let end = match &result {
         Ok(_) => LocalActEnd::Done,
         Err(fault) => LocalActEnd::Failed(fault.one_line()),
     };
     let ended =
         env.journal("finish a local action", move |journal| journal.end_local(number, end)).await;
-    let mut notes = done?.notes;
+    let mut notes = result?.notes;
     if let Err(error) = ended {
         let fault = error.fault("the action was carried out, but could not be recorded");
         notes.push(fault.one_line());
@@ -198,22 +199,25 @@ async fn recorded(
 }
 
 /// Derives the outcome of actions that an earlier daemon left unfinished from the guests' states.
-pub(crate) fn ends_of_open(acts: &[LocalAct], guests: &[GuestReport]) -> Vec<(u64, LocalActEnd)> {
-    let open = acts.iter().filter(|act| act.end == LocalActEnd::Open);
-    open.map(|act| {
+pub(crate) fn ends_of_open(
+    actions: &[LocalAct],
+    guests: &[GuestReport],
+) -> Vec<(u64, LocalActEnd)> {
+    let open = actions.iter().filter(|action| action.end == LocalActEnd::Open);
+    open.map(|action| {
         let runs = |guest: &GuestReport| {
-            (guest.instance, guest.epoch) == (act.instance, act.epoch)
+            (guest.instance, guest.epoch) == (action.instance, action.epoch)
                 && guest.state != GuestState::Shutdown
         };
         let runs = guests.iter().any(runs);
-        let is_done = runs == (act.kind == LocalActKind::Start);
-        let why = if runs { "the guest still runs" } else { "the guest does not run" };
+        let is_done = runs == (action.kind == LocalActKind::Start);
+        let reason = if runs { "the guest still runs" } else { "the guest does not run" };
         let end = if is_done {
             LocalActEnd::Done
         } else {
-            LocalActEnd::Failed(format!("the daemon ended meanwhile, and {why}"))
+            LocalActEnd::Failed(format!("the daemon ended meanwhile, and {reason}"))
         };
-        (act.number, end)
+        (action.number, end)
     })
     .collect()
 }

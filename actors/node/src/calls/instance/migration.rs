@@ -28,7 +28,7 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_
     let attempted = "check the outcome of a migration";
     match hypervisor(env, kind, attempted) {
         Ok(hypervisor) => match hypervisor.capabilities().live_migration {
-            Some(moves) => moves.recover(intent).await,
+            Some(migration) => migration.recover(intent).await,
             // The migration cannot have started.
             None => Recovery::NotStarted,
         },
@@ -67,13 +67,13 @@ impl CallHandler for InstanceAccept {
             let spec = &self.spec;
             let attempted = format!("accept instance {} from another node", spec.name);
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
-            let Some(moves) = hypervisor.capabilities().live_migration else {
+            let Some(migration) = hypervisor.capabilities().live_migration else {
                 return Err(cannot_move(spec.hvparams.kind(), &attempted));
             };
             refuse_second(env, spec, &attempted).await?;
             check_shared(env, spec, &attempted).await?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
-            let accepted = moves.accept(spec, &disks).await;
+            let accepted = migration.accept(spec, &disks).await;
             // If this fails, the rollback removes the guest.
             let disks = if self.with_disks && accepted.is_ok() {
                 let exported = export(&*hypervisor, spec, disks).await;
@@ -87,8 +87,8 @@ impl CallHandler for InstanceAccept {
                     let epoch = spec.epoch;
                     let hypervisor = spec.hvparams.kind();
                     let endpoint = Some(endpoint);
-                    let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
-                    env.arrivals.expect(spec.instance, arrival);
+                    let incoming = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
+                    env.arrivals.expect(spec.instance, incoming);
                     let mut warnings = crate::metadata::offer(env, spec).await;
                     warnings.extend(crate::calls::disk::note_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::default() })
@@ -119,8 +119,8 @@ impl CallHandler for InstanceMigrate {
                 switched.await.map_err(|error| guest_fault(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
-            let under_way = outgoing::send(env, self, hypervisor).await?;
-            Ok(match under_way {
+            let in_progress = outgoing::send(env, self, hypervisor).await?;
+            Ok(match in_progress {
                 None => CallOutcome::default(),
                 Some(sent) => Self::outcome(Sending { is_behind: sent.is_behind })
                     .with_progress(as_progress(Activity::Migration, sent)),
@@ -143,19 +143,19 @@ impl CallHandler for InstanceResume {
         async move {
             let attempted = format!("resume instance {} after its migration", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
-            let Some(moves) = hypervisor.capabilities().live_migration else {
+            let Some(migration) = hypervisor.capabilities().live_migration else {
                 return Err(cannot_move(self.hypervisor, &attempted));
             };
             if let Some(from) = self.rest_from {
                 let epoch = self.epoch;
                 let hypervisor = self.hypervisor;
-                let arrival = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
-                env.arrivals.expect(self.instance, arrival);
+                let incoming = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
+                env.arrivals.expect(self.instance, incoming);
             }
-            let resumed = moves.resume(self.instance, self.epoch).await;
+            let resumed = migration.resume(self.instance, self.epoch).await;
             env.resources_changed.notify_one();
             resumed.map_err(|error| guest_fault(&error, &attempted))?;
-            let Some(post_copy) = self.rest_from.and(moves.post_copy()) else {
+            let Some(post_copy) = self.rest_from.and(migration.post_copy()) else {
                 return Ok(CallOutcome::default());
             };
             // The guest runs, so this call has succeeded. If there is no answer, the master
@@ -173,12 +173,14 @@ impl CallHandler for InstanceResume {
                 return Recovery::NotStarted;
             }
             let attempted = "check whether a guest has resumed";
-            let found = match hypervisor(env, self.hypervisor, attempted) {
+            let queried = match hypervisor(env, self.hypervisor, attempted) {
                 Ok(hypervisor) => hypervisor.query(self.instance).await,
                 Err(fault) => return Recovery::Unknown(fault.one_line()),
             };
-            match found {
-                Ok(Some(it)) if it.epoch == self.epoch && it.state == GuestState::Running => {
+            match queried {
+                Ok(Some(report))
+                    if report.epoch == self.epoch && report.state == GuestState::Running =>
+                {
                     Recovery::Done(CallOutcome::default())
                 }
                 Ok(_) => Recovery::NotStarted,

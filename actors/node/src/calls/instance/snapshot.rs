@@ -29,33 +29,35 @@ const COPY_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 const TAKE: &str = "take the snapshot";
 
 /// A disk with its storage.
-struct Stored<'a>(&'a Volume, Arc<dyn Storage>);
+struct Stored<'a> {
+    volume: &'a Volume,
+    storage: Arc<dyn Storage>,
+}
 
 impl Stored<'_> {
     fn kept(&self) -> Result<&dyn KeptSnapshots, Fault> {
-        let missing = StorageError::NoSnapshots(self.0.template());
-        self.1.capabilities().kept.ok_or(missing).map_err(self.failed("use a snapshot of"))
+        let missing = StorageError::NoSnapshots(self.volume.template());
+        self.storage.capabilities().kept.ok_or(missing).map_err(self.failed("use a snapshot of"))
     }
 
     fn failed(&self, verb: &str) -> impl Fn(StorageError) -> Fault + use<> {
-        let attempted = format!("{verb} {}", name_of(self.0));
+        let attempted = format!("{verb} {}", name_of(self.volume));
         move |error| disk_fault(&error, &attempted)
     }
 }
 
 async fn discard(call: &InstanceSnapshot, disks: &[Stored<'_>]) -> Result<(), Fault> {
-    for it in disks {
-        it.kept()?
-            .discard(it.0, call.snapshot)
-            .await
-            .map_err(it.failed("remove the snapshot of"))?;
+    for disk in disks {
+        let discarded = disk.kept()?.discard(disk.volume, call.snapshot).await;
+        discarded.map_err(disk.failed("remove the snapshot of"))?;
     }
     Ok(())
 }
 
 async fn take_at_rest(call: &InstanceSnapshot, disks: &[&Stored<'_>]) -> Result<(), Fault> {
-    for it in disks {
-        it.kept()?.take(it.0, call.snapshot).await.map_err(it.failed("take a snapshot of"))?;
+    for disk in disks {
+        let taken = disk.kept()?.take(disk.volume, call.snapshot).await;
+        taken.map_err(disk.failed("take a snapshot of"))?;
     }
     Ok(())
 }
@@ -63,40 +65,43 @@ async fn take_at_rest(call: &InstanceSnapshot, disks: &[&Stored<'_>]) -> Result<
 /// Takes the snapshot. `guest` is the hypervisor if the guest is running. The caller resumes the
 /// guest afterwards, even after a failure.
 async fn take(
-    (env, guest): (&NodeEnv, Option<&dyn Hypervisor>),
+    env: &NodeEnv,
+    guest: Option<&dyn Hypervisor>,
     call: &InstanceSnapshot,
     disks: &[Stored<'_>],
 ) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
-    let refused = |error| guest_fault(&error, TAKE);
+    let to_fault = |error| guest_fault(&error, TAKE);
     discard(call, disks).await?;
     let mut copies = Vec::new();
     let mut others = Vec::new();
-    for it in disks {
-        let file = it.kept()?.prepare(it.0, call.snapshot).await;
-        let file = file.map_err(it.failed("take a snapshot of"))?;
-        // A disk that was added without hotplug is not in use yet. Those of the firmware are
-        // small, and are copied while the guest is held.
-        let is_used = it.0.firmware.is_none() && used_by(env, it.0, TAKE).await?.is_some();
+    for disk in disks {
+        let volume = disk.volume;
+        let file = disk.kept()?.prepare(volume, call.snapshot).await;
+        let file = file.map_err(disk.failed("take a snapshot of"))?;
+        // A disk that was added without hotplug is not in use yet. Firmware disks are small, and
+        // are copied while the guest is quiesced.
+        let is_used = volume.firmware.is_none() && used_by(env, volume, TAKE).await?.is_some();
         match file.filter(|_| guest.is_some() && is_used) {
             Some(file) => {
-                let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ it.0.uuid.0.as_u128());
-                copies.push(DiskCopy { from: it.0.uuid, id, target: CopyTarget::File(file) });
+                let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ volume.uuid.0.as_u128());
+                copies.push(DiskCopy { from: volume.uuid, id, target: CopyTarget::File(file) });
             }
-            None => others.push(it),
+            None => others.push(disk),
         }
     }
     let Some(hypervisor) = guest else {
-        for it in disks {
-            disk::await_closed(&*it.1, it.0).await.map_err(it.failed("take a snapshot of"))?;
+        for disk in disks {
+            let closed = disk::await_closed(&*disk.storage, disk.volume).await;
+            closed.map_err(disk.failed("take a snapshot of"))?;
         }
         take_at_rest(call, &others).await?;
         return Ok(InstanceSnapshot::outcome(Capture::Stopped));
     };
-    let holds = hypervisor.holds().map_err(refused)?;
-    let copier = (!copies.is_empty()).then(|| hypervisor.copies()).transpose().map_err(refused)?;
+    let quiescer = hypervisor.holds().map_err(to_fault)?;
+    let copier = (!copies.is_empty()).then(|| hypervisor.copies()).transpose().map_err(to_fault)?;
     if let Some(copier) = copier {
-        copier.begin(instance, &copies).await.map_err(refused)?;
+        copier.begin(instance, &copies).await.map_err(to_fault)?;
         // A shutdown that waits for this job shortens the deadline, but does not end the copy.
         while await_copies(hypervisor, instance, env.stops.patience(instance, COPY_TIME))
             .await?
@@ -105,32 +110,33 @@ async fn take(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    let frozen = holds.hold(instance, HeldFor::Snapshot).await.map_err(refused)?;
+    let frozen = quiescer.hold(instance, HeldFor::Snapshot).await.map_err(to_fault)?;
     if let Some(copier) = copier {
-        copier.finish(instance).await.map_err(refused)?;
+        copier.finish(instance).await.map_err(to_fault)?;
     }
     take_at_rest(call, &others).await?;
     let capture = if frozen == Freeze::Frozen { Capture::Frozen } else { Capture::Running };
     let mut outcome = InstanceSnapshot::outcome(capture);
-    if let Freeze::Failed(why) = frozen {
-        outcome.warnings.push(format!("The file systems were not frozen: {why}"));
+    if let Freeze::Failed(reason) = frozen {
+        outcome.warnings.push(format!("The file systems were not frozen: {reason}"));
     }
     Ok(outcome)
 }
 
 async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
     let instance = call.instance;
-    let refused = |error| guest_fault(&error, "reach the guest");
+    let to_fault = |error| guest_fault(&error, "reach the guest");
     let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
-    let stored = |disk| Ok(Stored(disk, disk::storage_of(env, disk, "use a snapshot")?));
+    let stored =
+        |volume| Ok(Stored { volume, storage: disk::storage_of(env, volume, "use a snapshot")? });
     let disks = call.disks.iter().map(stored).collect::<Result<Vec<_>, Fault>>()?;
     // An earlier attempt may have left the guest paused.
-    let_go(hypervisor, instance, &[]).await.map_err(refused)?;
+    let_go(hypervisor, instance, &[]).await.map_err(to_fault)?;
     match &call.action {
         SnapshotAction::Take => {
-            let report = hypervisor.query(instance).await.map_err(refused)?;
+            let report = hypervisor.query(instance).await.map_err(to_fault)?;
             let guest = report.filter(|report| !report.state.is_over()).map(|_| hypervisor);
-            let taken = take((env, guest), call, &disks).await;
+            let taken = take(env, guest, call, &disks).await;
             let released = let_go(hypervisor, instance, &[]).await;
             let mut outcome = taken?;
             outcome.warnings.extend(released.err().map(|error| ErrorChain(&error).to_string()));
@@ -138,15 +144,16 @@ async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Faul
         }
         SnapshotAction::Remove => discard(call, &disks).await?,
         SnapshotAction::Check => {
-            for it in &disks {
-                it.kept()?.check(it.0, call.snapshot).await.map_err(it.failed("revert"))?;
+            for disk in &disks {
+                let checked = disk.kept()?.check(disk.volume, call.snapshot).await;
+                checked.map_err(disk.failed("revert"))?;
             }
         }
         SnapshotAction::Revert { owner } => {
-            for it in &disks {
-                refuse_in_use(env, it.0, "revert a disk").await?;
-                let disk = DiskCreate { disk: it.0.clone(), owner: owner.clone() };
-                it.kept()?.revert(&disk, call.snapshot).await.map_err(it.failed("revert"))?;
+            for disk in &disks {
+                refuse_in_use(env, disk.volume, "revert a disk").await?;
+                let create = DiskCreate { disk: disk.volume.clone(), owner: owner.clone() };
+                disk.kept()?.revert(&create, call.snapshot).await.map_err(disk.failed("revert"))?;
             }
         }
     }

@@ -51,7 +51,7 @@ pub(crate) async fn run_as_master(
     hook: MasterHook,
     phase: HookPhase,
     cluster: &str,
-    more: &[(&str, String)],
+    extra_variables: &[(&str, String)],
 ) -> Vec<HookFailure> {
     let common = [
         ("OP_CODE", hook.op_id().to_owned()),
@@ -59,11 +59,11 @@ pub(crate) async fn run_as_master(
         ("CLUSTER", cluster.to_owned()),
         ("MASTER", env.name.to_string()),
     ];
-    let variables = common.iter().chain(more);
+    let variables = common.iter().chain(extra_variables);
     let variables = variables.map(|(name, value)| (format!("GANETI_{name}"), value.clone()));
     let hook = hook.as_str().to_owned();
-    let env_of_hook = variables.collect();
-    let call = NodeRunHooks { hook, phase, env: env_of_hook, time: HOOKS_TIME };
+    let hook_env = variables.collect();
+    let call = NodeRunHooks { hook, phase, env: hook_env, time: HOOKS_TIME };
     match call.act(env).await {
         Ok(outcome) => {
             let denials = NodeRunHooks::answer(&outcome).cloned().unwrap_or_default();
@@ -85,14 +85,15 @@ impl CallHandler for NodeRunHooks {
             let directory = self.phase.directory(&self.hook);
             let scripts = find(env, directory.clone()).await?;
             let variables = variables(self, env);
-            let until = Instant::now() + Duration::from(self.time.min(HOOKS_TIME));
+            let deadline = Instant::now() + Duration::from(self.time.min(HOOKS_TIME));
             let mut failures = Vec::new();
-            let mut room = OUTPUT_BYTES_MAX;
+            let mut bytes_left = OUTPUT_BYTES_MAX;
             for script in scripts {
-                let Err(error) = run(env, &script, &variables, until).await else { continue };
+                let Err(error) = run(env, &script, &variables, deadline).await else { continue };
                 let output = ErrorChain(&error).to_string();
-                let output = if output.len() <= room { output } else { "(left out)".to_owned() };
-                room = room.saturating_sub(output.len());
+                let output =
+                    if output.len() <= bytes_left { output } else { "(left out)".to_owned() };
+                bytes_left = bytes_left.saturating_sub(output.len());
                 let script = format!("{directory}/{}", script.name);
                 failures.push(HookFailure { node: env.name.to_string(), script, output });
             }
@@ -111,24 +112,24 @@ impl CallHandler for NodeRunHooks {
     /// There is no way to find out what the scripts have done.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         let directory = self.phase.directory(&self.hook);
-        let why = format!(
+        let reason = format!(
             "the node lost track of the scripts in {directory}: some may have run, and none is run \
              again"
         );
-        async { Recovery::Unknown(why) }.boxed()
+        async { Recovery::Unknown(reason) }.boxed()
     }
 }
 
 fn variables(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
-    let own = [
+    let standard = [
         ("PATH", HOOKS_PATH.to_owned()),
         ("GANETI_HOOKS_VERSION", HOOKS_VERSION.to_owned()),
         ("GANETI_HOOKS_PHASE", call.phase.as_str().to_owned()),
         ("GANETI_HOOKS_PATH", call.hook.clone()),
         ("GANETI_DATA_DIR", env.state_dir.display().to_string()),
     ];
-    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
-    call.env.clone().into_iter().chain(own).collect()
+    let standard = standard.into_iter().map(|(name, value)| (name.to_owned(), value));
+    call.env.clone().into_iter().chain(standard).collect()
 }
 
 /// Why a script counts as failed. `output` is what the script printed, on one line.
@@ -149,13 +150,13 @@ async fn run(
     env: &NodeEnv,
     script: &Script,
     variables: &BTreeMap<String, String>,
-    until: Instant,
+    deadline: Instant,
 ) -> Result<(), ScriptError> {
-    let left = until.saturating_duration_since(Instant::now());
-    if left.is_zero() {
+    let time_left = deadline.saturating_duration_since(Instant::now());
+    if time_left.is_zero() {
         return Err(ScriptError::NoTimeLeft);
     }
-    let command = Command::new(&script.path).only_env(variables.clone()).timeout(left);
+    let command = Command::new(&script.path).only_env(variables.clone()).timeout(time_left);
     match env.scripts.run(command).await {
         Ok(_) => Ok(()),
         Err(CommandError::Failed { stdout_tail, stderr_tail, .. }) => {
@@ -171,19 +172,19 @@ async fn run(
 /// Joins stdout and stderr into one line of printable ASCII, escaped as in Ganeti.
 fn said(stdout: &str, stderr: &str) -> String {
     let both = [stdout, stderr].map(str::trim).into_iter().filter(|text| !text.is_empty());
-    let mut said = String::new();
+    let mut line = String::new();
     for character in both.collect::<Vec<_>>().join("\n").chars() {
         match (character, u32::from(character)) {
-            ('\t', _) => said.push_str("\\t"),
-            ('\n', _) => said.push_str("\\n"),
-            ('\r', _) => said.push_str("\\r"),
-            (_, 0x20..0x7f) => said.push(character),
-            (_, code @ ..0x100) => said.push_str(&format!("\\x{code:02x}")),
-            (_, code @ ..0x1_0000) => said.push_str(&format!("\\u{code:04x}")),
-            (_, code) => said.push_str(&format!("\\U{code:08x}")),
+            ('\t', _) => line.push_str("\\t"),
+            ('\n', _) => line.push_str("\\n"),
+            ('\r', _) => line.push_str("\\r"),
+            (_, 0x20..0x7f) => line.push(character),
+            (_, code @ ..0x100) => line.push_str(&format!("\\x{code:02x}")),
+            (_, code @ ..0x1_0000) => line.push_str(&format!("\\u{code:04x}")),
+            (_, code) => line.push_str(&format!("\\U{code:08x}")),
         }
     }
-    said
+    line
 }
 
 /// Formats a failure with Ganeti's wording.
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_script_says_is_one_printable_line() {
+    fn script_output_becomes_one_printable_line() {
         assert_eq!(said("no owner\n", "a\tb\u{1b} é €\n"), r"no owner\na\tb\x1b \xe9 \u20ac");
         assert_eq!(said(" \n", ""), "");
     }

@@ -30,16 +30,16 @@ impl CallHandler for NodeRunRestricted {
             let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
             let path =
                 found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
-            let ran = shell::run(env, &[&path.to_string_lossy()], self.timeout.into()).await?;
-            Ok(Self::outcome(ran).shortened())
+            let output = shell::run(env, &[&path.to_string_lossy()], self.timeout.into()).await?;
+            Ok(Self::outcome(output).shortened())
         }
         .boxed()
     }
 
     /// There is no way to find out what the command has done.
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
-        let why = format!("the node lost track of {}, which may have run", self.command);
-        async { Recovery::Unknown(why) }.boxed()
+        let reason = format!("the node lost track of {}, which may have run", self.command);
+        async { Recovery::Unknown(reason) }.boxed()
     }
 }
 
@@ -55,13 +55,13 @@ impl CallHandler for NodePowerCycle {
                     format!("only a daemon that uses {DEFAULT_STATE_DIR} resets its machine");
                 return Err(Fault::new(FaultCode::WrongState, text));
             }
-            let mut switch = env.machine.reset_switch().map_err(|error| {
+            let mut sysrq = env.machine.reset_switch().map_err(|error| {
                 Fault::from_error(FaultCode::EnvironmentError, "open the kernel's SysRq", &error)
             })?;
             tracing::warn!("resetting this machine in {} s", RESET_AFTER.as_secs());
             drop(tokio::spawn(async move {
                 tokio::time::sleep(RESET_AFTER).await;
-                if let Err(error) = switch.write_all(b"b") {
+                if let Err(error) = sysrq.write_all(b"b") {
                     tracing::error!(%error, "could not reset this machine");
                 }
             }));

@@ -19,9 +19,9 @@ const LOOK: Duration = Duration::from_secs(50);
 impl CallHandler for NodeOob {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let said = ask(env, self, self.action, self.timeout.into()).await?;
-            let warnings = said.iter().flat_map(|answer| warnings(self, answer)).collect();
-            Ok(CallOutcome { warnings, ..said.map(Self::outcome).unwrap_or_default() })
+            let response = ask(env, self, self.action, self.timeout.into()).await?;
+            let warnings = response.iter().flat_map(|answer| warnings(self, answer)).collect();
+            Ok(CallOutcome { warnings, ..response.map(Self::outcome).unwrap_or_default() })
         }
         .boxed()
     }
@@ -30,7 +30,7 @@ impl CallHandler for NodeOob {
     /// trace.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
-            let wanted = match self.action {
+            let should_be_on = match self.action {
                 OobAction::Health | OobAction::PowerStatus => return Recovery::NotStarted,
                 OobAction::PowerCycle => {
                     let text =
@@ -40,9 +40,9 @@ impl CallHandler for NodeOob {
                 OobAction::PowerOff => false,
                 OobAction::PowerOn => true,
             };
-            let limit = LOOK.min(self.timeout.into());
-            match ask(env, self, OobAction::PowerStatus, limit).await {
-                Ok(Some(OobAnswer::Powered(powered))) if powered == wanted => {
+            let timeout = LOOK.min(self.timeout.into());
+            match ask(env, self, OobAction::PowerStatus, timeout).await {
+                Ok(Some(OobAnswer::Powered(powered))) if powered == should_be_on => {
                     Recovery::Done(CallOutcome::default())
                 }
                 Ok(_) => Recovery::NotStarted,
@@ -57,15 +57,15 @@ async fn ask(
     env: &NodeEnv,
     call: &NodeOob,
     action: OobAction,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<OobAnswer>, Fault> {
     let attempted = format!("{action} of {} by its out-of-band helper", call.about);
     let command =
-        Command::new(&call.program).args([action.as_str(), call.about.as_str()]).timeout(limit);
-    let written = env.programs.run(command).await;
-    let written = written
+        Command::new(&call.program).args([action.as_str(), call.about.as_str()]).timeout(timeout);
+    let output = env.programs.run(command).await;
+    let output = output
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
-    OobAnswer::read(action, &written.text()).map_err(|error| {
+    OobAnswer::read(action, &output.text()).map_err(|error| {
         let attempted = format!("{attempted}: its answer is not valid");
         Fault::from_error(FaultCode::EnvironmentError, &attempted, &error)
     })
@@ -74,8 +74,8 @@ async fn ask(
 /// Returns a warning, with Ganeti's wording, for each health item that needs attention.
 fn warnings(call: &NodeOob, answer: &OobAnswer) -> Vec<String> {
     let OobAnswer::Health(items) = answer else { return Vec::new() };
-    let bad = |status| matches!(status, HealthStatus::Warning | HealthStatus::Critical);
-    let items = items.iter().filter(|(_, status)| bad(*status));
+    let needs_attention = |status| matches!(status, HealthStatus::Warning | HealthStatus::Critical);
+    let items = items.iter().filter(|(_, status)| needs_attention(*status));
     let text = |(item, status): &(String, HealthStatus)| {
         format!("Item '{item}' on node '{}' has status '{}'", call.about, status.as_str())
     };
