@@ -1,4 +1,5 @@
-//! What is true of every opcode: it can be replayed, repeated, taken back, and locks in order.
+//! Tests of the properties that every opcode has: it can be replayed, repeated and rolled back, and
+//! it takes its locks in the global order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +62,7 @@ fn steps_asked_for_twice_are_the_same() {
     }
 }
 
-/// What a plan shows is what the job would do.
+/// A displayed plan must show exactly what the job would do.
 #[test]
 fn the_steps_of_a_plan_are_those_that_a_job_asks_for_one_by_one() {
     for sample in samples::all() {
@@ -93,7 +94,7 @@ fn a_plan_survives_the_log() {
         let read: PlanRecord = gantry_wire::decode(&bytes).expect("can be decoded");
         assert_eq!(read, plan);
         assert_eq!(journal(&sample.op, &read), journal(&sample.op, &plan), "{}", sample.name);
-        // The opcode comes from the log too.
+        // The opcode is read from the log too.
         let bytes = gantry_wire::encode(&sample.op).expect("can be encoded");
         let op: OpCode = gantry_wire::decode(&bytes).expect("can be decoded");
         assert_eq!(all_steps(&op, &read), all_steps(&sample.op, &plan), "{}", sample.name);
@@ -118,7 +119,7 @@ fn every_beginning_of_the_journal_can_be_replayed() {
         for n_steps in 0..=steps.len() {
             let mut journal = steps[..n_steps].to_vec();
             assert_eq!(crate::replay(&sample.op, &plan, &journal), Ok(()), "{}", sample.name);
-            // As after a crash in the last one.
+            // Simulate a crash during the last step.
             if let Some(last) = journal.last_mut() {
                 last.result = None;
             }
@@ -163,7 +164,7 @@ fn locks_are_asked_for_in_the_global_order_stage_by_stage() {
             stages.iter().flat_map(|stage| &stage.changes).map(|(name, _)| name).collect();
         assert!(all.is_sorted_by(|a, b| a < b), "{}: {all:?}", sample.name);
         assert_eq!(all.first(), Some(&&LockName::bgl()), "{}: L1, L64", sample.name);
-        // The table agrees.
+        // The lock table accepts this order too.
         let mut table = LockTable::default();
         let job = JobId(1);
         let attempt = JobAttempt(1);
@@ -184,7 +185,7 @@ fn locks_do_not_depend_on_when_they_are_asked_for() {
     }
 }
 
-/// Whether an opcode holds a lock alone.
+/// Whether the opcode holds `lock`, or the big lock, exclusively.
 fn holds_alone(sample: &Sample, wanted: &LockName) -> bool {
     let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
     let alone = LockChange::Hold(LockMode::Exclusive);
@@ -279,15 +280,15 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 NodeCall::DiskCreate(_) | NodeCall::DiskRename(_) | NodeCall::InstanceAccept(_) => {
                     true
                 }
-                // Taken back until the old authority is retired; its own tests say so.
+                // Has an undo only until the old CA is retired; see the tests of `renew_crypto`.
                 NodeCall::NodeTrust(_) => continue,
-                // Taken back as long as the instance has not left its node: see the test of that.
+                // Has an undo only until the instance has left its node; see the migration test.
                 NodeCall::DiskSetRole(_) => continue,
-                // The others follow the change of the configuration, which stays.
+                // Other hotplug calls come after the configuration change, which is permanent.
                 NodeCall::InstanceHotplug(call) => {
                     matches!(call.change, gantry_model::rpc::calls::Hotplug::RemoveDisk(_))
                 }
-                // The first offer of a disk is withdrawn; the samples need no second one.
+                // The undo withdraws a disk's first offer; no sample needs a second offer.
                 NodeCall::DiskOffer(call) => call.to.is_some(),
                 NodeCall::InstanceCopyDisks(call) => matches!(call.stage, CopyStage::Run { .. }),
                 NodeCall::InstanceSnapshot(call) => {
@@ -388,18 +389,18 @@ fn disks_and_guests_are_where_the_configuration_says_when_an_opcode_is_done() {
     }
 }
 
-/// How many of the steps before `failing` stay done when that fails.
+/// Returns how many steps are not rolled back if the step at index `failing` fails.
 fn n_settled(steps: &[Step], failing: usize) -> usize {
     steps[..failing].iter().rposition(|step| step.settles).map_or(0, |idx| idx + 1)
 }
 
-/// Does the steps up to `failing`, which fails with or without its effect, and takes back what is
-/// owed.
+/// Runs the steps before `failing`, lets that step fail with or without its effect, and rolls back
+/// the steps that are not settled.
 fn fail_and_unwind(rig: &mut Rig, steps: &[Step], failing: usize, with_effect: bool) {
     for step in &steps[..failing] {
         rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
     }
-    // A change that fails is refused by the log: it has no effect and owes nothing.
+    // The log rejects a failing configuration change, so it has no effect and needs no undo.
     let is_call = matches!(steps[failing].act, Act::Call { .. });
     if is_call && with_effect {
         rig.act(&steps[failing].act).expect("it can be done");
@@ -411,12 +412,13 @@ fn fail_and_unwind(rig: &mut Rig, steps: &[Step], failing: usize, with_effect: b
     }
 }
 
-/// What the nodes have, and the configuration without what only ever rises.
+/// Returns the state of the nodes, the instances without their counters and modification times,
+/// and the number of nodes.
 fn world(rig: &Rig) -> (Nodes, Vec<Instance>, usize) {
     let instances = rig.state.instances.values().map(|instance| {
         let mut instance = instance.as_ref().clone();
         (instance.mtime, instance.serial, instance.run_epoch) = Default::default();
-        // A number that was given out is not taken back.
+        // A migration number that was assigned is not rolled back.
         instance.open_migration = None;
         instance
     });
@@ -463,7 +465,7 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
                     settled.act(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
                 }
                 let mut expected = world(&settled);
-                // What is left of a guest that had ended by itself is no loss.
+                // The remains of a guest that had shut itself down need not be restored.
                 if rig.nodes.guests.is_empty() {
                     expected.0.guests.retain(|_, guest| guest.state != GuestState::Shutdown);
                     expected
@@ -471,7 +473,7 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
                         .places
                         .retain(|instance, _| expected.0.guests.contains_key(instance));
                 }
-                // Row I5: it stays marked up.
+                // As in Ganeti, the instance stays marked up after a failed start.
                 for (before, after) in expected.1.iter_mut().zip(rig.state.instances.values()) {
                     if after.admin_state == AdminState::Up {
                         before.admin_state = AdminState::Up;
@@ -529,7 +531,7 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
         facts.seed[1] += 1;
         let other = crate::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
         let same = other == plan_of(&sample);
-        // These make ids; they come from the seed in the facts.
+        // These opcodes generate IDs from the seed in the facts.
         let makes = match &sample.op {
             OpCode::InstanceSetParams(op) => {
                 let copies = op.remote_node.is_some() || sample.name == "convert live";

@@ -1,11 +1,11 @@
-//! Hooks: what runs around the steps of a unit, the same for all of them (X95 to X130, Q3 to Q7).
+//! Hook steps that run before and after the steps of every logical unit.
 //!
-//! A unit says which hook it has, on which nodes, and what scripts are told. These nodes are asked
-//! for their scripts with everything else that is asked; where there are none, nothing more is done
-//! and nothing more is in the log. Scripts that ask for leave come before the first step of the
-//! unit, on all nodes, and then it is seen whether one of them has refused.
+//! A logical unit names its hook, the nodes on which it runs, and the scripts' environment. Those
+//! nodes are queried for their scripts together with the other facts. If they have none, no steps
+//! are added and nothing more is logged. The pre scripts run on all nodes before the opcode's first
+//! step, and only then are their results checked for a denial.
 //!
-//! Deliberately absent: running scripts (a node call), and hooks that belong to no opcode.
+//! The scripts themselves are run by a node call, [`NodeRunHooks`].
 
 mod env;
 
@@ -31,7 +31,7 @@ pub use self::env::{HookEnv, HookStates};
 use super::LogicalUnit;
 use crate::projection;
 
-/// Of which kind the object of an opcode is, in the word that scripts are told.
+/// The type of an opcode's object, which scripts see as `GANETI_OBJECT_TYPE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookObject {
     /// The cluster itself.
@@ -58,33 +58,34 @@ impl HookObject {
     }
 }
 
-/// The hook of an opcode, and where its scripts run. A node may be named twice.
+/// The hook of an opcode, and the nodes on which its scripts run. A list may name a node twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// Such as `instance-start`.
+    /// The hook's name, such as `instance-start`.
     pub name: &'static str,
-    /// What it is about.
+    /// The type of the opcode's object.
     pub object: HookObject,
-    /// Where scripts run before.
+    /// The nodes that run the pre scripts.
     pub pre: Vec<NodeUuid>,
-    /// Where scripts run after.
+    /// The nodes that run the post scripts.
     pub post: Vec<NodeUuid>,
-    /// What the opcode takes out of the cluster: scripts for after it run there before it is done.
+    /// The node that the opcode removes from the cluster. It runs its post scripts beforehand.
     pub leaving: Option<NodeUuid>,
 }
 
 impl Hook {
-    /// One that runs on the same nodes before and after.
+    /// Creates a hook whose pre and post scripts run on the same nodes.
     pub(super) fn on(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
         Self { name, object, pre: nodes.clone(), post: nodes, leaving: None }
     }
 
-    /// One that runs on the master alone.
+    /// Creates a hook that runs only on the master.
     pub(super) fn on_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
         Self::on(name, object, state.master.into_iter().collect())
     }
 
-    /// One of an instance that exists: on the master and on the nodes of the instance.
+    /// Creates a hook that runs on the master and on the instance's nodes. Returns `None` if the
+    /// instance does not exist.
     pub(super) fn of_instance(
         name: &'static str,
         state: &ClusterState,
@@ -110,8 +111,8 @@ fn is_online(state: &ClusterState, node: NodeUuid) -> bool {
     state.nodes.get(&node).is_some_and(|node| !node.offline)
 }
 
-/// Adds to what a unit asks of nodes the questions for scripts. A node that is offline is asked
-/// only if the unit asks it too: then it is to come back.
+/// Appends the queries for hook scripts to a logical unit's own queries. An offline node is queried
+/// only if the logical unit queries it too, which means that the node is about to come back.
 pub(super) fn ask<U: LogicalUnit>(
     unit: &U,
     state: &ClusterState,
@@ -133,7 +134,7 @@ pub(super) fn ask<U: LogicalUnit>(
     }
 }
 
-/// What runs around the steps of a unit; nothing if nobody has scripts for it.
+/// Plans the hook runs around a logical unit's steps. Returns `None` if no node has scripts for it.
 pub(super) fn decide<U: LogicalUnit>(
     (op, unit): (&OpCode, &U),
     plan: &U::Plan,
@@ -158,7 +159,7 @@ pub(super) fn decide<U: LogicalUnit>(
             runs.push(HookRun { when, node, node_name, scripts, time });
         }
     }
-    // What is offline now runs nothing before, and what will be then nothing after.
+    // A node that is offline now runs no pre scripts; one that will be offline, no post scripts.
     runs.retain(|run| run.when != HookMoment::Before || is_online(state, run.node));
     if runs.is_empty() {
         return None;
@@ -176,7 +177,8 @@ pub(super) fn decide<U: LogicalUnit>(
     (!runs.is_empty()).then(|| Box::new(HookPlan { hook, env, env_after, runs, alone }))
 }
 
-/// The scripts after `hook`, for a unit that runs them itself because they decide its answer.
+/// Plans the post scripts of `hook` for a logical unit that runs them as its own steps, because its
+/// result depends on them.
 pub(super) fn as_own_steps(
     (op, hook): (&OpCode, &Hook),
     env: HookEnv,
@@ -197,13 +199,13 @@ pub(super) fn as_own_steps(
     HookPlan { hook: hook.name.to_owned(), env: all, env_after, runs, alone: false }
 }
 
-/// Whether nobody else can do anything while a unit is at work.
+/// Whether the logical unit holds the big lock exclusively, so that no other job can run.
 fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
     let all = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
     unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&all))
 }
 
-/// How long scripts may take for a unit that holds the whole cluster.
+/// Returns the script timeout for a logical unit that holds the big lock exclusively.
 fn time_alone(state: &ClusterState, when: HookMoment, node: NodeUuid) -> Millis {
     let is_trusted = state.nodes.get(&node).is_some_and(|node| node.master_candidate);
     match when {
@@ -213,14 +215,14 @@ fn time_alone(state: &ClusterState, when: HookMoment, node: NodeUuid) -> Millis 
 }
 
 fn scripts_of(facts: &Facts, node: NodeUuid, hook: &str, when: HookMoment) -> Vec<String> {
-    // One that does not answer has none (X98).
+    // As in Ganeti, a node that does not answer is skipped.
     let Some(HookScripts { pre, post }) = facts.answer(node, &Question::hooks(hook)) else {
         return Vec::new();
     };
     if when == HookMoment::Before { pre.clone() } else { post.clone() }
 }
 
-/// What scripts are told whatever the opcode is (X96).
+/// Returns the environment variables that scripts get for every opcode.
 fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<String, String> {
     let cluster = state.cluster.as_ref().map(|cluster| cluster.name.to_string());
     let variables = [
@@ -233,8 +235,11 @@ fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<St
     said.collect()
 }
 
-/// The next step of an unit around whose steps something runs; `own` gives that of the unit itself,
-/// for the part of the journal that is its own.
+/// Returns the next step of an opcode that has hook runs. `next_of_unit` returns the logical unit's
+/// own next step, given its part of the journal.
+///
+/// # Errors
+/// `HooksAbort` if a pre script denied the opcode, and any error of `next_of_unit`.
 pub(super) fn next(
     plan: &HookPlan,
     done: &[StepRecord],
@@ -268,7 +273,7 @@ pub(super) fn next(
     }
 }
 
-/// All steps of a unit with what runs around them, if nobody refuses.
+/// Returns the logical unit's steps with the hook steps around them, if no script denies.
 pub(super) fn around(plan: &HookPlan, own: Vec<Step>) -> Vec<Step> {
     let runs = |when| plan.at(when).map(|run| plan.step(run));
     let changes = own.iter().any(|step| matches!(step.act, Act::Config(_)));
@@ -277,15 +282,15 @@ pub(super) fn around(plan: &HookPlan, own: Vec<Step>) -> Vec<Step> {
     before.chain(own).chain(after).collect()
 }
 
-/// Whether a step is one of those that come when the unit has finished.
+/// Whether `step` runs post scripts, which follow the logical unit's own steps.
 fn runs_after(plan: &HookPlan, step: &Step) -> bool {
     let Act::Call { call, .. } = &step.act else { return false };
     matches!(call.as_ref(), NodeCall::NodeRunHooks(call)
         if call.phase == HookPhase::Post && (call.hook == plan.hook || call.hook == CONFIG_UPDATE))
 }
 
-/// The scripts that have refused. One that may have run, and of which nobody knows what it said,
-/// has not agreed; a node that is gone need not (X98).
+/// Collects the denials of pre scripts. A run with an unknown outcome counts as a denial. As in
+/// Ganeti, an unreachable node does not.
 fn denials(plan: &HookPlan, asked: &[StepRecord]) -> Vec<HookFailure> {
     let of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
         Some(StepResult::Done(outcome)) => {

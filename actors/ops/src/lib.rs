@@ -1,10 +1,12 @@
-//! The logical units: what each opcode means. One opcode, one file, `lu/<noun>/<verb>.rs`.
+//! The logical units, which implement the opcodes. Each has its own file, `<noun>/<verb>.rs`.
 //!
-//! A unit is pure. It names its locks, the facts it wants, checks, and returns a plan; from the
-//! plan and the results so far it names the next step. It is asked again after a crash and must
-//! answer the same, so a plan contains everything that was read, and steps are values.
+//! A logical unit is pure. It declares its locks and the facts that it needs, checks them, and
+//! returns a plan. From the plan and the results so far it derives the next step. After a crash it
+//! is called again and must give the same answers, so a plan contains everything that the unit has
+//! read, and steps are plain values.
 //!
-//! Adding one: with a line in the table of opcodes, the build fails here until there is a unit.
+//! To add an opcode, add a line to the opcode table. This crate then fails to build until the
+//! opcode implements [`LogicalUnit`].
 
 mod backup;
 mod cluster;
@@ -57,102 +59,104 @@ pub use self::node::{check_readd, check_terms};
 pub use self::steps::exports::untrusted::harmless_private;
 pub use self::steps::firmware::add_disk as add_firmware_disks;
 
-/// What an opcode means.
+/// The implementation of one opcode, like Ganeti's `LogicalUnit`.
 pub trait LogicalUnit: Operation {
-    /// What it decides; encoded into the journal.
+    /// The result of [`LogicalUnit::check`], which is stored in the journal.
     type Plan: Serialize + DeserializeOwned;
 
-    /// Whether only the master can carry it out, because it needs keys, the master's address or who
-    /// holds the log. Any other unit may run on another candidate.
+    /// Whether the unit must run on the master, because it needs keys, the master's address or the
+    /// Raft membership. Other units may run on any master candidate.
     const ON_MASTER_ONLY: bool = false;
 
-    /// Whether there may be another configuration afterwards, which scripts are told (Q7).
+    /// Whether the unit may change the configuration, so that the `config-update` hook runs.
     const UPDATES_CONFIG: bool = true;
 
-    /// Checks what can be checked without any state. Called at submission too.
+    /// Validates the arguments without looking at the cluster. Also called when a job is submitted.
     ///
     /// # Errors
-    /// When the input is wrong whatever the state.
+    /// Usually `WrongInput`, if the arguments are invalid in any cluster state.
     fn arguments(&self) -> Result<(), Fault> {
         Ok(())
     }
 
-    /// Locks of one stage. Later stages may depend on what earlier ones protect.
+    /// Returns the locks of one stage. Later stages may depend on state that earlier ones protect.
     ///
     /// # Errors
-    /// When an object that it needs does not exist.
+    /// Usually `UnknownEntity`, if an object that the opcode names does not exist.
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault>;
 
-    /// The instance whose guest it stops, and how long that may take to shut down. While the unit
-    /// waits for its locks, whoever else stops the guest gives it no more time than this.
+    /// Returns the instance whose guest the unit stops, and the shutdown timeout. While the unit
+    /// waits for its locks, this timeout also limits any other job that is stopping the guest.
     fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
         None
     }
 
-    /// What it wants to know of nodes, under its locks.
+    /// Returns the queries to send to nodes once the locks are held.
     ///
     /// # Errors
-    /// When an object that it needs does not exist.
+    /// Usually `UnknownEntity` if an object that the opcode names does not exist, or `WrongState`
+    /// if a required node is offline.
     fn facts(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Ok(Vec::new())
     }
 
-    /// What it still wants to know when it has these answers. Where something is wrong with them it
-    /// asks nothing more: [`LogicalUnit::check`] finds the same and says it.
+    /// Returns follow-up queries that depend on the answers so far. If those answers show a
+    /// problem, it returns none, and [`LogicalUnit::check`] reports the problem.
     fn more_facts(&self, _state: &ClusterState, _facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         Vec::new()
     }
 
-    /// How often it is asked for [`LogicalUnit::more_facts`].
+    /// Returns how many times [`LogicalUnit::more_facts`] is called.
     fn more_rounds(&self) -> u32 {
         1
     }
 
-    /// Decides.
+    /// Checks the prerequisites and returns the plan.
     ///
     /// # Errors
-    /// When it cannot be done as things are; nothing has changed then.
+    /// A fault such as `WrongState` or `InsufficientResources` if the opcode cannot run in the
+    /// current state. Nothing has changed at that point.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault>;
 
-    /// All its steps, in order. Later ones may depend on how earlier ones ended: a longer journal
-    /// must give the same beginning.
+    /// Returns all steps in order. Later steps may depend on the results of earlier ones, but a
+    /// longer journal must not change the steps that it already contains.
     fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step>;
 
-    /// Its hook, if Ganeti has one for it (X101 to X130). Asked before it has decided, for the
-    /// nodes that may have scripts, and again with the plan, for those on which they run.
+    /// Returns the opcode's hook, if Ganeti has one for it. It is called without a plan to find the
+    /// nodes that may have scripts, and again with the plan to find the nodes that run them.
     fn hook(&self, _state: &ClusterState, _plan: Option<&Self::Plan>) -> Option<Hook> {
         None
     }
 
-    /// What the scripts of its hook are told. Asked for the state before, and if scripts run after
-    /// it for the state as it will be then.
+    /// Returns the environment of the hook scripts. It is called with the state before the opcode
+    /// and, if post-hooks run, with the projected state after it.
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Self::Plan) -> HookEnv {
         HookEnv::default()
     }
 
-    /// Its result, when all steps are done. The same journal must give the same result. Only an
-    /// opcode without a result can use the default.
+    /// Returns the opcode's result once all steps are done. The same journal must give the same
+    /// result. Only an opcode without a result can use the default implementation.
     ///
     /// # Errors
-    /// If the steps have not achieved what was requested. The opcode fails then.
+    /// A fault that fails the opcode, if the steps have not achieved what was requested.
     fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         serde_json::from_value(Value::Null)
             .map_err(|error| Fault::from_error(FaultCode::InternalError, "make the result", &error))
     }
 }
 
-/// [`LogicalUnit::arguments`] of an opcode.
+/// Calls [`LogicalUnit::arguments`] for an opcode.
 ///
 /// # Errors
-/// As there.
+/// The unit's fault, or `InternalError` if it panics.
 pub fn arguments(op: &OpCode) -> Result<(), Fault> {
     guarded(op, "arguments", || on_opcode!(op, unit => unit.arguments()))
 }
 
-/// [`LogicalUnit::locks`] of an opcode, in the global order.
+/// Calls [`LogicalUnit::locks`] for an opcode and sorts the locks into the global lock order.
 ///
 /// # Errors
-/// As there.
+/// The unit's fault, or `InternalError` if it panics.
 pub fn locks(op: &OpCode, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
     let mut stage = guarded(op, "locks", || on_opcode!(op, unit => unit.locks(stage, state)))?;
     stage.changes.sort_by(|a, b| a.0.cmp(&b.0));
@@ -160,15 +164,15 @@ pub fn locks(op: &OpCode, stage: u32, state: &ClusterState) -> Result<LockStage,
     Ok(stage)
 }
 
-/// [`LogicalUnit::stops_guest`] of an opcode.
+/// Calls [`LogicalUnit::stops_guest`] for an opcode.
 pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
     on_opcode!(op, unit => unit.stops_guest())
 }
 
-/// [`LogicalUnit::facts`] of an opcode, and which scripts there are for it.
+/// Calls [`LogicalUnit::facts`] for an opcode and adds the queries for its hook scripts.
 ///
 /// # Errors
-/// As there.
+/// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let ask = || {
         on_opcode!(op, unit => {
@@ -180,22 +184,22 @@ pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQue
     guarded(op, "facts", ask)
 }
 
-/// [`LogicalUnit::more_facts`] of an opcode.
+/// Calls [`LogicalUnit::more_facts`] for an opcode.
 pub fn more_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
     let ask = || Ok(on_opcode!(op, unit => unit.more_facts(state, facts)));
-    // The check finds that something is missing.
+    // After a panic, the check reports the missing facts.
     guarded(op, "more facts", ask).unwrap_or_default()
 }
 
-/// [`LogicalUnit::more_rounds`] of an opcode.
+/// Calls [`LogicalUnit::more_rounds`] for an opcode.
 pub fn more_rounds(op: &OpCode) -> u32 {
     on_opcode!(op, unit => unit.more_rounds())
 }
 
-/// [`LogicalUnit::check`] of an opcode, as it is journalled.
+/// Calls [`LogicalUnit::check`] for an opcode and encodes the plan for the journal.
 ///
 /// # Errors
-/// As there.
+/// The unit's fault, or `InternalError` if it panics or its plan cannot be encoded.
 #[expect(clippy::let_unit_value, reason = "the plan of some units is empty")]
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
     let decide = || {
@@ -209,20 +213,21 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
     guarded(op, "check", decide)
 }
 
-/// The next step of an opcode, or its answer.
+/// Returns the next step of an opcode, or its result.
 ///
 /// # Errors
-/// When the plan cannot be read.
+/// `LuDiverged` if the plan cannot be decoded, the fault of [`LogicalUnit::result`], or
+/// `InternalError` if the unit panics.
 pub fn next(op: &OpCode, plan: &PlanRecord, done: &[StepRecord]) -> Result<Next, Fault> {
     guarded(op, "next", || on_opcode!(op, unit => next_of(unit, plan, done)))
 }
 
-/// All steps of an opcode if each succeeds, as [`next`] would give them one by one. For plans,
-/// which readers may ask for: to derive all steps again for each takes as many times as long.
+/// Returns all steps of an opcode, assuming that each succeeds. Use it to show a plan: calling
+/// [`next`] repeatedly gives the same steps but takes quadratic time.
 ///
 /// # Errors
-/// When the plan cannot be read, there are more than an opcode may have, or the answer would be a
-/// failure.
+/// `LuDiverged` if the plan cannot be decoded, `InternalError` if there are more than `STEPS_MAX`
+/// steps, or the fault of [`LogicalUnit::result`].
 pub fn course(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
     let steps = guarded(op, "course", || on_opcode!(op, unit => course_of(unit, plan)))?;
     let Some(steps) = steps else {
@@ -235,8 +240,8 @@ pub fn course(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
     })
 }
 
-/// Calls a unit. If it panics, its job fails and is rolled back from the journal. The caller keeps
-/// running: a restarted job actor would only panic again.
+/// Calls a logical unit and turns a panic into a fault, so that the job fails and is rolled back
+/// from the journal. The caller keeps running, because a restarted job actor would panic again.
 fn guarded<T>(
     op: &OpCode,
     stage: &str,
@@ -253,10 +258,10 @@ fn guarded<T>(
     })
 }
 
-/// Derives the journalled steps again.
+/// Derives the journaled steps again and compares them with the journal.
 ///
 /// # Errors
-/// `lu_diverged` when one differs.
+/// `LuDiverged` if a step differs.
 pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<(), Fault> {
     for (seq, record) in steps.iter().enumerate() {
         match next(op, plan, &steps[..seq])? {
@@ -275,8 +280,8 @@ pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<()
     Ok(())
 }
 
-/// Whether two steps do the same. What they say may differ: the words of another version do not
-/// make it another step.
+/// Whether two steps do the same thing. Log messages are ignored, because another version of Gantry
+/// may word them differently.
 fn is_same(decided: &Step, journalled: &Step) -> bool {
     let silent = |step: &Step| Step { says: None, ..step.clone() };
     silent(decided) == silent(journalled)
@@ -293,7 +298,7 @@ fn record<U: LogicalUnit>(
     Ok(PlanRecord { plan, revision, hooks: None })
 }
 
-/// The steps of the unit itself; `None` if it does not come to an end.
+/// Returns the unit's steps without hooks, or `None` if there are more than `STEPS_MAX`.
 fn course_of<U: LogicalUnit>(unit: &U, record: &PlanRecord) -> Result<Option<Vec<Step>>, Fault> {
     let plan = plan_of(unit, record)?;
     let succeeded = |step| {
@@ -301,8 +306,8 @@ fn course_of<U: LogicalUnit>(unit: &U, record: &PlanRecord) -> Result<Option<Vec
         StepRecord { step, result, undone: None }
     };
     let mut done: Vec<StepRecord> = Vec::new();
-    // What follows a step may depend on how it ended, never what is before it: with each round more
-    // of them stay.
+    // A step's result can change only the steps after it, so the stable prefix grows with each
+    // round.
     for _ in 0..=STEPS_MAX {
         let steps = unit.steps(&plan, &done);
         if steps.len() > STEPS_MAX as usize {
@@ -345,7 +350,7 @@ fn plan_of<U: LogicalUnit>(_unit: &U, record: &PlanRecord) -> Result<U::Plan, Fa
         .map_err(|e| Fault::from_error(FaultCode::LuDiverged, "read the plan", &e))
 }
 
-/// [`LogicalUnit::ON_MASTER_ONLY`] of an opcode, the other way round.
+/// Whether an opcode may run on a node other than the master. See [`LogicalUnit::ON_MASTER_ONLY`].
 pub fn may_run_elsewhere(op: &OpCode) -> bool {
     fn may<U: LogicalUnit>(_unit: &U) -> bool {
         !U::ON_MASTER_ONLY
@@ -353,12 +358,12 @@ pub fn may_run_elsewhere(op: &OpCode) -> bool {
     on_opcode!(op, unit => may(unit))
 }
 
-/// Every lock in one stage, the big lock shared first (rows L1, L64).
+/// Returns the only lock stage of an opcode: the big lock in shared mode, then `locks`.
 pub(crate) fn one_stage(locks: impl IntoIterator<Item = (LockName, LockMode)>) -> LockStage {
     stage(locks, true)
 }
 
-/// A stage that another follows, the big lock shared first.
+/// Returns the first of several lock stages: the big lock in shared mode, then `locks`.
 pub(crate) fn first_stage(locks: impl IntoIterator<Item = (LockName, LockMode)>) -> LockStage {
     stage(locks, false)
 }
@@ -369,32 +374,32 @@ fn stage(locks: impl IntoIterator<Item = (LockName, LockMode)>, last: bool) -> L
     LockStage { changes, last }
 }
 
-/// The last stage of several; the big lock is held already.
+/// Returns the last of several lock stages. The big lock is already held.
 pub(crate) fn last_stage(locks: impl IntoIterator<Item = (LockName, LockMode)>) -> LockStage {
     let changes = locks.into_iter().map(|(name, mode)| (name, LockChange::Hold(mode))).collect();
     LockStage { changes, last: true }
 }
 
-/// The big lock alone (row L1).
+/// Returns a single stage that takes the big lock exclusively.
 pub(crate) fn big_lock() -> LockStage {
     let changes = vec![(LockName::bgl(), LockChange::Hold(LockMode::Exclusive))];
     LockStage { changes, last: true }
 }
 
-/// A refusal of the input.
+/// Returns a `WrongInput` fault.
 fn wrong_input(why: impl ToString) -> Fault {
     Fault::new(FaultCode::WrongInput, why.to_string())
 }
 
-/// A refusal because of how things are.
+/// Returns a `WrongState` fault.
 fn wrong_state(why: impl ToString) -> Fault {
     Fault::new(FaultCode::WrongState, why.to_string())
 }
 
-/// Most objects that a message names. More would bury what to do.
+/// Maximum number of names in a message. More would bury the advice that follows.
 const NAMED_MAX: usize = 20;
 
-/// Names for a message; `None` if there are none.
+/// Formats names as a sorted, truncated list for a message. Returns `None` if there are none.
 pub fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     names.sort_unstable();
@@ -408,12 +413,12 @@ fn master(state: &ClusterState) -> Result<&std::sync::Arc<gantry_model::config::
     node.ok_or_else(|| wrong_state("there is no master"))
 }
 
-/// The lines as one entry of the job's log; `None` if there are none.
+/// Joins lines into one job log entry. Returns `None` if there are none.
 fn log_entry(lines: &[String]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// What a node has answered, or why it has not.
+/// Returns a node's answer to a query, or a fault that explains why there is none.
 pub(crate) fn need<'a, T>(
     facts: &'a Facts,
     node: &Node,
@@ -426,7 +431,8 @@ pub(crate) fn need<'a, T>(
     })
 }
 
-/// An answer that is one, or why there is none.
+/// Turns a negative or missing answer into a fault. The fault is retryable if the node was
+/// unreachable.
 pub(crate) fn given<'a>(fact: Option<&'a Fact>, node: &Node) -> Result<&'a Fact, Fault> {
     let name = &node.name;
     match fact {

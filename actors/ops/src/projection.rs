@@ -1,14 +1,14 @@
-//! The configuration as it will be when a unit has done its steps.
+//! Projects the configuration to its state after a logical unit's steps.
 
 use gantry_engine::state::{Applied, ClusterState, Command, Entry};
 use gantry_model::errors::Fault;
 use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::units::Timestamp;
 
-/// Makes the change of a step in a copy of the state.
+/// Applies an action's configuration change, if it has one, to a copy of the state.
 ///
 /// # Errors
-/// When the log would refuse it.
+/// The fault with which the state machine would reject the change.
 pub fn change(state: &mut ClusterState, act: &Act, at: Timestamp) -> Result<(), Fault> {
     let Act::Config(deltas) = act else { return Ok(()) };
     let command = Command::Config { reign: state.reign, deltas: deltas.clone() };
@@ -18,8 +18,8 @@ pub fn change(state: &mut ClusterState, act: &Act, at: Timestamp) -> Result<(), 
     }
 }
 
-/// The state after these steps. A change that would be refused is left out: the opcode will fail at
-/// it, and nothing that comes after matters.
+/// Returns the state after `steps`. It stops at a change that would be rejected, because the opcode
+/// will fail there.
 pub(super) fn after(state: &ClusterState, steps: &[Step], at: Timestamp) -> ClusterState {
     let mut state = state.clone();
     for step in steps {

@@ -1,4 +1,4 @@
-//! Opcodes that only answer: they take no locks and have no steps.
+//! Read-only opcodes, which take no locks and have no steps.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -10,8 +10,9 @@ use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::{LogicalUnit, one_stage};
 
+/// An opcode that only computes a result. A blanket implementation makes it a logical unit.
 pub(super) trait Inquiry: Operation<Output: Clone> {
-    /// What it wants to know of nodes.
+    /// The queries to send to nodes.
     fn questions(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Ok(Vec::new())
     }
@@ -20,7 +21,7 @@ pub(super) trait Inquiry: Operation<Output: Clone> {
 }
 
 impl<T: Inquiry> LogicalUnit for T {
-    /// The answer.
+    /// The result of the opcode.
     type Plan = T::Output;
 
     const UPDATES_CONFIG: bool = false;

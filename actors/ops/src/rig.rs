@@ -1,5 +1,7 @@
-//! A cluster and its nodes, for tests of logical units: a real state, and nodes that have disks,
-//! guests and images. Calls mean there what they mean on a node, and are done at once.
+//! The test fixture for logical units: a real cluster state with fake nodes.
+//!
+//! The nodes have disks, guests and images. Calls have the same effects as on a real node, but
+//! complete immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,7 @@ pub(super) use nodes::Nodes;
 use nodes::guest_of;
 pub(super) use walk::{all_steps, done, journal, stages};
 
-/// The time of every entry and of the facts.
+/// The timestamp of every log entry and of the facts.
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
 
 pub(crate) fn node_id(number: u8) -> NodeUuid {
@@ -127,7 +129,7 @@ pub(crate) fn instance() -> Instance {
     }
 }
 
-/// For node 9.
+/// A join token for node 9.
 pub(super) fn token() -> JoinTokenRecord {
     JoinTokenRecord {
         secret_hash: "secret".into(),
@@ -175,37 +177,37 @@ fn cluster() -> Cluster {
     }
 }
 
-/// Three nodes of which node 1 is the master, and what they say of themselves.
+/// A cluster of three nodes with node 1 as the master, and the answers that the nodes give.
 #[derive(Clone, Debug)]
 pub(crate) struct Rig {
     pub(crate) state: ClusterState,
     pub(super) nodes: Nodes,
     pub(super) info: NodeInfo,
     pub(super) storage_free: MiB,
-    /// Whether something has the disks open.
+    /// Whether the disks are reported as open.
     pub(super) in_use: bool,
     pub(super) image_size: MiB,
-    /// What single nodes say of themselves instead.
+    /// Per-node replacements for `info`.
     pub(super) infos: BTreeMap<NodeUuid, NodeInfo>,
-    /// Given instead of every answer.
+    /// If set, the answer to every query.
     pub(super) instead: Option<Fact>,
-    /// Nodes that answer nothing.
+    /// Nodes that do not respond.
     pub(super) silent: BTreeSet<NodeUuid>,
-    /// Given to the question whether a guest can run.
+    /// The answer to `FactQuery::CanRun`.
     pub(super) can_run: Fact,
-    /// Whether replicas of disks have everything.
+    /// Whether disk replicas are in sync.
     pub(super) in_sync: bool,
-    /// What new ids follow from.
+    /// The seed from which new ids are derived.
     pub(super) seed: u64,
-    /// What is wrong with the replicas of each node.
+    /// The problem that each node reports for its replicas.
     pub(super) troubles: BTreeMap<NodeUuid, ReplicaTrouble>,
-    /// Whether the hypervisor can move running guests.
+    /// Whether the hypervisor supports live migration.
     pub(super) movable: bool,
-    /// What every node has for every hook.
+    /// The scripts that every node has for every hook.
     pub(super) scripts: HookScripts,
-    /// What programs that choose nodes answer.
+    /// The answer of external allocator programs.
     pub(super) allocator: Fact,
-    /// Where images are missing.
+    /// A node on which all images are missing.
     pub(super) no_image_at: Option<NodeUuid>,
 }
 
@@ -250,7 +252,7 @@ impl Rig {
         rig
     }
 
-    /// The master alone.
+    /// A cluster that consists only of the master.
     pub(super) fn alone() -> Self {
         let mut rig = Self::new();
         rig.state = ClusterState::default();
@@ -258,7 +260,7 @@ impl Rig {
         rig
     }
 
-    /// With authority `old`, which every node believes.
+    /// A cluster with the CA `old`, which every node trusts.
     pub(super) fn with_authority() -> Self {
         let mut rig = Self::new();
         let old = authority("old");
@@ -274,7 +276,7 @@ impl Rig {
         rig
     }
 
-    /// With `web1`, its disks there.
+    /// A cluster with the stopped instance `web1`, whose disks exist.
     pub(super) fn with_instance() -> Self {
         let mut rig = Self::new();
         let disks = instance().disks;
@@ -284,7 +286,7 @@ impl Rig {
         rig
     }
 
-    /// With `web1` running.
+    /// A cluster in which `web1` is running.
     pub(super) fn with_running() -> Self {
         let mut rig = Self::with_instance();
         rig.mark(AdminState::Up);
@@ -312,20 +314,20 @@ impl Rig {
         }
     }
 
-    /// Another node is the master.
+    /// Makes another node the master.
     pub(super) fn take_over(&mut self, number: u8) {
         let applied = self.apply(Command::TakeOver { node: node_id(number) });
         assert!(matches!(applied, Applied::Reign(_)));
     }
 
-    /// Changes the cluster object, which no opcode does yet.
+    /// Modifies the cluster object directly, without an opcode.
     pub(super) fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
         let mut cluster = self.state.cluster.as_deref().expect("there is one").clone();
         change(&mut cluster);
         self.state.cluster = Some(cluster.into());
     }
 
-    /// Changes a node object, which no opcode does yet.
+    /// Resets a node object to its initial values and modifies it directly, without an opcode.
     pub(super) fn change_node(&mut self, number: u8, change: impl FnOnce(&mut Node)) {
         let mut node = node(number);
         change(&mut node);
@@ -339,7 +341,7 @@ impl Rig {
         self.config(&[delta]).expect("there is an instance");
     }
 
-    /// The hypervisor of node 2 holds a guest of `web1`.
+    /// Puts a guest of `web1` on the hypervisor of node 2.
     pub(super) fn hold(&mut self, state: GuestState, epoch: RunEpoch) {
         let spec =
             crate::steps::guest::spec(&self.state, &instance(), epoch).expect("there is a cluster");
@@ -441,18 +443,18 @@ impl Rig {
         Ok(facts)
     }
 
-    /// Asks the nodes and decides.
+    /// Collects the facts and runs the opcode's check.
     pub(super) fn check(&self, op: &OpCode) -> Result<PlanRecord, Fault> {
         crate::check(op, &self.state, &self.facts(op)?)
     }
 
-    /// The message of a refusal, by the facts or by the check.
+    /// Returns the error of an opcode that must fail while collecting facts or in its check.
     pub(super) fn refusal(&self, op: impl Into<OpCode>) -> (FaultCode, String) {
         let fault = self.check(&op.into()).expect_err("it is not refused");
         (fault.code, fault.message)
     }
 
-    /// All stages, each as text: `node/a=exclusive`; nodes and instances by their names.
+    /// Returns all lock stages as text such as `node/node2 Hold(Exclusive)`, with names for UUIDs.
     pub(super) fn locks(&self, op: impl Into<OpCode>) -> Vec<Vec<String>> {
         let op = op.into();
         let stages = stages(&op, &self.state).expect("locks can be named");
@@ -469,14 +471,14 @@ impl Rig {
         stages.into_iter().map(text).collect()
     }
 
-    /// The names of all steps, of an opcode that is not refused.
+    /// Returns the step names of an opcode that must pass its check.
     pub(super) fn step_names(&self, op: impl Into<OpCode>) -> Vec<String> {
         let op = op.into();
         let plan = self.check(&op).expect("it is refused");
         all_steps(&op, &plan).into_iter().map(|step| step.name).collect()
     }
 
-    /// Does an act; a wait is nothing.
+    /// Executes an action. Waits return immediately.
     pub(super) fn act(&mut self, act: &Act) -> Result<(), Fault> {
         match act {
             Act::Call { node, call } => {
@@ -488,7 +490,7 @@ impl Rig {
         }
     }
 
-    /// Checks and does all steps; gives the answer.
+    /// Checks an opcode, executes all its steps and returns its result.
     pub(super) fn run(&mut self, op: impl Into<OpCode>) -> serde_json::Value {
         let op = op.into();
         let plan = self.check(&op).expect("it is refused");

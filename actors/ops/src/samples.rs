@@ -1,4 +1,4 @@
-//! At least one case of every opcode, each with a cluster in which it is not refused.
+//! Sample opcodes for tests: at least one of each kind, with a cluster that accepts it.
 
 pub(super) mod backups;
 pub(super) mod disks;
@@ -33,14 +33,14 @@ use gantry_model::units::{MiB, Millis};
 
 use super::rig::{Rig, all_steps, instance, node_id, node_name, token, web1};
 
-/// One case.
+/// An opcode and the cluster to run it on.
 pub(super) struct Sample {
     pub(super) name: &'static str,
     pub(super) op: OpCode,
     pub(super) rig: Rig,
 }
 
-/// Two disks, an image, started.
+/// Creates and starts `web1` with two disks and an image.
 pub(super) fn create() -> InstanceCreate {
     let disk = |size| DiskRequest { size: MiB(size), ..DiskRequest::default() };
     InstanceCreate {
@@ -51,7 +51,7 @@ pub(super) fn create() -> InstanceCreate {
     }
 }
 
-/// Takes over the volumes `old` and `older`, which are as large as the disks of [`create`].
+/// Adopts the volumes `old` and `older`, which have the sizes of the disks of [`create`].
 pub(super) fn adopt() -> InstanceCreate {
     let disk = |name: &str| DiskRequest { adopt: Some(name.into()), ..DiskRequest::default() };
     InstanceCreate {
@@ -72,7 +72,7 @@ pub(super) fn repair_storage() -> RepairNodeStorage {
     }
 }
 
-/// A cluster with a volume group, and those volumes in it on node 2.
+/// A cluster with a volume group that has the volumes for [`adopt`] on node 2.
 pub(super) fn with_volumes() -> Rig {
     let mut rig = Rig::new();
     rig.change_cluster(|cluster| {
@@ -85,7 +85,7 @@ pub(super) fn with_volumes() -> Rig {
     rig
 }
 
-/// The same with replicas of its disks on node 3.
+/// Like [`create`], with replicas on node 3.
 pub(super) fn create_mirrored() -> InstanceCreate {
     InstanceCreate {
         snode: Some(node_name(3)),
@@ -94,19 +94,19 @@ pub(super) fn create_mirrored() -> InstanceCreate {
     }
 }
 
-/// The same where the cluster chooses.
+/// Removes the nodes from `op`, so that the allocator selects them.
 pub(super) fn somewhere(op: InstanceCreate) -> InstanceCreate {
     InstanceCreate { pnode: None, snode: None, ..op }
 }
 
-/// `web1` with replicas of its disks on nodes 2 and 3, running on the first of them.
+/// `web1` runs on node 2 and has secondary replicas on node 3.
 pub(super) fn with_mirrored() -> Rig {
     let mut rig = Rig::new();
     rig.run(create_mirrored());
     rig
 }
 
-/// The same, and its node is dead, which was said.
+/// Like [`with_mirrored`], but node 2 has lost power and is marked offline.
 pub(super) fn with_dead_node() -> Rig {
     let mut rig = with_mirrored();
     rig.nodes.lose_power(node_id(2));
@@ -115,8 +115,8 @@ pub(super) fn with_dead_node() -> Rig {
     rig
 }
 
-/// The same, and the node was cut off and given up while its guest ran on: marked as down, `web1`
-/// belongs to node 3. The node is back.
+/// Like [`with_mirrored`], but `web1` was marked down and failed over to node 3 while node 2 was
+/// partitioned and marked offline. Node 2 is reachable again and still runs the old guest.
 pub(super) fn with_old_guest() -> Rig {
     let mut rig = with_mirrored();
     rig.change_node(2, |node| node.offline = true);
@@ -127,7 +127,7 @@ pub(super) fn with_old_guest() -> Rig {
     rig
 }
 
-/// Without disks, `web1` belongs to node 3. Its former node 2 did not answer and still runs it.
+/// The diskless `web1` was failed over to node 3 while node 2 was unreachable and kept running it.
 pub(super) fn with_former_node() -> Rig {
     let mut rig = Rig::new();
     rig.run(InstanceCreate { start: true, ..diskless() });
@@ -150,7 +150,7 @@ pub(super) fn diskless() -> InstanceCreate {
     }
 }
 
-/// The same as [`with_mirrored`], stopped.
+/// Like [`with_mirrored`], but `web1` is stopped.
 pub(super) fn with_mirrored_down() -> Rig {
     let mut rig = with_mirrored();
     rig.run(shutdown());
@@ -179,7 +179,7 @@ pub(super) fn migrate() -> InstanceMigrate {
     InstanceMigrate::new(web1())
 }
 
-/// The guest of `web1` has moved from node 2 to node 3, and nobody has noted it.
+/// The guest of `web1` has migrated from node 2 to node 3, but the configuration is not updated.
 pub(super) fn with_half_a_migration() -> Rig {
     let mut rig = with_mirrored();
     let op = migrate().into();
@@ -213,7 +213,7 @@ pub(super) fn reboot(reboot_type: RebootType) -> InstanceReboot {
     InstanceReboot { instance_name: web1(), reboot_type, shutdown_timeout, ignore_secondaries }
 }
 
-/// Another OS, from another image.
+/// Reinstalls `web1` with another OS and another image.
 pub(super) fn reinstall() -> InstanceReinstall {
     InstanceReinstall {
         instance_name: web1(),
@@ -226,7 +226,7 @@ pub(super) fn reinstall() -> InstanceReinstall {
     }
 }
 
-/// By a gigabyte.
+/// Grows disk 1 of `web1` by 1 GiB.
 pub(super) fn grow() -> InstanceGrowDisk {
     InstanceGrowDisk {
         instance_name: web1(),
@@ -258,7 +258,7 @@ pub(super) fn add_node() -> NodeAdd {
     }
 }
 
-/// Node 2, which is in the cluster.
+/// Re-adds node 2, which is already in the cluster.
 pub(super) fn readd_node() -> NodeAdd {
     NodeAdd {
         node_name: node_name(2),
@@ -268,7 +268,7 @@ pub(super) fn readd_node() -> NodeAdd {
     }
 }
 
-/// Node 2 is a candidate and runs `web1`, and there is a token by which it comes again.
+/// Node 2 is a candidate and the primary node of `web1`, and there is a token to re-add it.
 pub(super) fn with_token_for_candidate() -> Rig {
     let mut rig = Rig::with_instance();
     rig.change_node(2, |node| node.master_candidate = true);
@@ -282,28 +282,28 @@ pub(super) fn remove_node(number: u8) -> NodeRemove {
     NodeRemove { node_name: node_name(number) }
 }
 
-/// Changes nothing yet.
+/// An opcode without any changes, for use with struct update syntax.
 pub(super) fn modify_node(number: u8) -> NodeSetParams {
     NodeSetParams::new(node_name(number))
 }
 
-/// Of nodes 3 and 2.
+/// An out-of-band command for nodes 3 and 2.
 pub(super) fn oob(command: OobAction) -> OobCommand {
     OobCommand::new(command, vec![node_name(3), node_name(2)])
 }
 
-/// Of a machine that may still run something.
+/// A confirmed power-off of node 2, which need not be marked offline.
 pub(super) fn prove_off() -> OobCommand {
     let op = OobCommand::new(OobAction::PowerOff, vec![node_name(2)]);
     OobCommand { ignore_status: true, prove: true, ..op }
 }
 
-/// The same, and no node answers.
+/// Like [`with_helper`], but no node responds.
 pub(super) fn with_silence() -> Rig {
     Rig { instead: Some(Fact::Unreachable { reason: "no route".into() }), ..with_helper() }
 }
 
-/// Every machine has a helper that reaches it.
+/// Every node has an out-of-band helper.
 pub(super) fn with_helper() -> Rig {
     let mut rig = Rig::new();
     rig.change_cluster(|cluster| {
@@ -312,23 +312,23 @@ pub(super) fn with_helper() -> Rig {
     rig
 }
 
-/// Another size of the candidate pool.
+/// Sets the size of the candidate pool.
 pub(super) fn pool_of(size: u32) -> ClusterSetParams {
     ClusterSetParams { candidate_pool_size: Some(size), ..ClusterSetParams::default() }
 }
 
-/// Instances leave dead machines by themselves, or not.
+/// Enables or disables automatic failover.
 pub(super) fn auto_failover(wanted: bool) -> ClusterSetParams {
     ClusterSetParams { auto_failover: Some(wanted), ..ClusterSetParams::default() }
 }
 
-/// Other candidates carry jobs out, too.
+/// Lets other master candidates execute jobs too.
 fn spread() -> ClusterSetParams {
     let job_placement = Some(JobPlacement::Spread);
     ClusterSetParams { job_placement, ..ClusterSetParams::default() }
 }
 
-/// The cluster has an address of the master.
+/// The cluster has a master IP.
 pub(super) fn with_master_ip() -> Rig {
     let mut rig = Rig::new();
     let ip = "192.0.2.250".parse().map(MasterIpChoice::Ip).ok();
@@ -336,7 +336,7 @@ pub(super) fn with_master_ip() -> Rig {
     rig
 }
 
-/// On the master and on two nodes, three times.
+/// Waits three times on the master and on two nodes.
 pub(super) fn delay() -> TestDelay {
     TestDelay {
         duration: Millis(10).into(),
@@ -348,7 +348,7 @@ pub(super) fn delay() -> TestDelay {
     }
 }
 
-/// The only one, to `rack1`.
+/// Renames the default group to `rack1`.
 pub(super) fn rename_group() -> GroupRename {
     let name = |name| GroupName::new(name).expect("valid");
     GroupRename { group_name: name("default"), new_name: name("rack1") }
@@ -362,7 +362,7 @@ pub(super) fn del_tags() -> TagsDel {
     TagsDel { object: TagObject::Instance(web1()), tags: vec!["web".into()] }
 }
 
-/// `web1` with those of [`set_tags`].
+/// `web1` has the tags of [`set_tags`].
 pub(super) fn with_tags() -> Rig {
     let mut rig = Rig::with_instance();
     rig.run(set_tags());
@@ -391,7 +391,7 @@ pub(super) fn with_user_down() -> Rig {
     rig
 }
 
-/// Those with disks that have replicas on two nodes.
+/// Samples for mirrored disks, node storage and allocation.
 fn on_two_nodes() -> Vec<Sample> {
     let sample = |name, op: OpCode, rig| Sample { name, op, rig };
     let output_fields = vec!["name".to_owned()];
@@ -440,7 +440,7 @@ fn on_two_nodes() -> Vec<Sample> {
     ]
 }
 
-/// Each as it is, and with scripts on all nodes.
+/// Returns every sample twice: without and with hook scripts on all nodes.
 pub(super) fn all() -> Vec<Sample> {
     let samples = || {
         [
@@ -465,12 +465,12 @@ pub(super) fn all() -> Vec<Sample> {
     samples().chain(with_scripts).collect()
 }
 
-/// For every hook.
+/// The scripts to use for every hook.
 pub(super) fn scripts() -> HookScripts {
     HookScripts { pre: vec!["10-ask".into()], post: vec!["10-tell".into(), "20-log".into()] }
 }
 
-/// Those that are about no instance.
+/// Samples that involve no instance.
 fn on_no_instance() -> Vec<Sample> {
     let sample = |name, op: OpCode, rig| Sample { name, op, rig };
     let tags_of_cluster = TagsSet { object: TagObject::Cluster, ..set_tags() };

@@ -1,4 +1,4 @@
-//! OP_BACKUP_CATALOG.
+//! OP_BACKUP_CATALOG: lists the backups in a repository.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ impl LogicalUnit for BackupCatalog {
         let repository = find(state, self.repository.as_ref())?;
         let question = Question::catalog(repository, self.instance_name.clone());
         let mut rows = need(facts, master(state)?, &question)?.clone();
-        // Every rule keeps the latest backup.
+        // Without an instance only the latest backups are listed, and those never expire.
         let Some(name) = &self.instance_name else { return Ok(rows) };
         let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
         let kept_of = |series: &u64| {

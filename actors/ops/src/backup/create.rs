@@ -1,4 +1,4 @@
-//! OP_BACKUP_CREATE.
+//! OP_BACKUP_CREATE: backs up an instance to a repository.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -22,7 +22,7 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_state};
 
-/// What was decided.
+/// The backup to create, and how the disks are read.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     id: BackupId,
@@ -31,7 +31,7 @@ pub struct Plan {
     task: Task,
 }
 
-/// How the disks of a running guest are read, and what is read.
+/// Chooses how to read the disks of a running guest, and returns the volumes to read.
 fn of_running(
     (state, facts): (&ClusterState, &Facts),
     instance: &Instance,
@@ -60,8 +60,8 @@ fn of_running(
     Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
 }
 
-/// Short enough for the name of a logical volume. If two are equal, they remove each other's marks,
-/// and backups only become slower.
+/// Hashes a repository name into an ID that fits into the name of a logical volume. Repositories
+/// with the same hash remove each other's checkpoints, which only makes backups slower.
 fn series(repository: &RepositoryName) -> u32 {
     let hash = Sha256::digest(repository.as_str());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])

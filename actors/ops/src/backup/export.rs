@@ -1,6 +1,6 @@
-//! OP_BACKUP_EXPORT (rows O60, C3, S72 to S75, D122, X118).
+//! OP_BACKUP_EXPORT: exports an instance to a node.
 //!
-//! It holds only the lock of its instance: unlike in Ganeti, other jobs on all nodes continue.
+//! The job holds only the instance's lock, so unlike in Ganeti, other jobs on all nodes continue.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
@@ -35,7 +35,7 @@ use crate::{
     wrong_state,
 };
 
-/// What was decided.
+/// Everything that the steps of an export need.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     instance: Instance,
@@ -44,12 +44,12 @@ pub struct Plan {
     config: ExportConfig,
     /// The real size of each disk, rounded up.
     sizes: Vec<MiB>,
-    /// `None` copies whole disks.
+    /// The OS export scripts. Without them, whole disks are copied.
     scripts: Option<Scripts>,
     compression: u8,
-    /// Whether a guest, or what is left of one, is stopped first.
+    /// Whether the guest, or its remains, must be stopped first.
     stops: bool,
-    /// Whether it reads snapshots.
+    /// Whether the disks are read from snapshots.
     captures: bool,
     zeroing: Option<Helper>,
     restart: Option<GuestSpec>,
@@ -77,8 +77,9 @@ fn may_restart(op: &BackupExport, instance: &Instance) -> bool {
     op.shutdown && !op.remove_instance && instance.admin_state == AdminState::Up
 }
 
-/// Each disk with its snapshot; `None` if they have none. The ids are the same in every export, so
-/// that it replaces what a failed one has left.
+/// Pairs each disk with its snapshot, or returns `None` if a disk does not support snapshots.
+///
+/// Every export uses the same snapshot IDs, so it replaces the leftovers of a failed export.
 pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
     let pair = |disk: Volume| {
         let id = DiskUuid(Uuid::from_u128(disk.uuid.0.as_u128() ^ u128::from(u32::MAX)));
@@ -87,7 +88,8 @@ pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
     instance.volumes(instance.primary).into_iter().map(pair).collect()
 }
 
-/// A sentence for each disk whose snapshot would have old data: it reads the volume below DRBD.
+/// Returns a message for each disk whose replica on `node` is out of sync. A snapshot reads the
+/// volume below DRBD, so it would contain stale data.
 pub(super) fn outdated(
     facts: &Facts,
     instance: &Instance,
@@ -106,7 +108,9 @@ fn provider(disk: &Disk) -> Option<&str> {
     disk.location.provider()
 }
 
-/// Whether a guest that runs during the export has its disks captured.
+/// Decides whether to take snapshots of a guest that is meant to run during the export.
+///
+/// If snapshots are impossible, returns `false` with `long_sleep` and `WrongState` without it.
 fn captures(
     op: &BackupExport,
     facts: &Facts,
@@ -166,12 +170,12 @@ fn check_exportable(instance: &Instance, target: &Node) -> Result<(), Fault> {
     check_readable(instance)
 }
 
-/// Its disks hold data, and no other work on them is half done.
+/// Checks that the disks hold data and that no operation on them is unfinished.
 pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
     check_writable(instance).and(check_intact(instance))
 }
 
-/// The same, but a restore may be half done.
+/// Like [`check_readable`], but accepts damaged disks, such as those of an unfinished restore.
 pub(super) fn check_writable(instance: &Instance) -> Result<(), Fault> {
     if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record {
         return Err(wrong_state(format!(
@@ -299,7 +303,7 @@ impl LogicalUnit for BackupExport {
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
 
-    /// If it fails while the guest is down, the watcher starts it again.
+    /// If the export fails while the guest is down, the watcher starts the guest again.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let Plan { instance, target, .. } = plan;
         let name = || instance.name.clone();
@@ -364,12 +368,12 @@ fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Ve
     steps.extend(restart(plan));
     let snapshots: Vec<_> = pairs.iter().map(|(_, snapshot)| snapshot.clone()).collect();
     steps.extend(dumps(plan, &snapshots, DumpDirection::ExportSnapshot));
-    // First, because nothing is rolled back after the export is finished.
+    // Remove the snapshots first, because nothing is rolled back once the export is finished.
     steps.extend([Step::new("remove the snapshots", capture(false)).may_fail(), finish]);
     steps
 }
 
-/// The export does not depend on the guest, nor the guest on the export.
+/// Returns the steps that restart the guest. A failed restart does not abort the export.
 fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     let Some(spec) = restart else { return Vec::new() };
     let run = InstanceChange::Start { epoch: spec.epoch, remember: true };

@@ -1,4 +1,4 @@
-//! OP_BACKUP_QUERY (rows C1, X57).
+//! OP_BACKUP_QUERY: lists the exports on the nodes.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use crate::node::asked::{Asked, warnings};
 use crate::{LogicalUnit, one_stage};
 
-/// What was found.
+/// The exports that the nodes have reported.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     rows: Vec<ExportEntry>,
-    /// Nodes that could not be asked, and why.
+    /// A message for each node that could not be queried.
     silent: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The opcodes of exports and backups, and what their `config.ini` means.
+//! The opcodes for exports and backups.
 
 mod catalog;
 mod create;
@@ -24,7 +24,8 @@ use super::node::asked::Asked;
 
 type Keeper = (NodeUuid, NodeName);
 
-/// The nodes that have an export of this name, and a warning for each that did not answer.
+/// Returns the nodes that have an export with this name, and a warning for each node that did not
+/// answer.
 fn keepers(
     state: &ClusterState,
     facts: &Facts,

@@ -1,7 +1,7 @@
-//! OP_BACKUP_PREPARE (rows O59, X206): the old cluster's part of a move to another one.
+//! OP_BACKUP_PREPARE: the source cluster's part of a cross-cluster move.
 //!
-//! No job runs here while the other cluster reads the disks. The instance is marked offline
-//! instead, and its serial tells afterwards whether anybody has touched it.
+//! No job runs here while the destination cluster reads the disks. Instead, the instance is marked
+//! offline, and its serial number shows afterwards whether it was modified.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -23,7 +23,7 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, wrong_input, wrong_state};
 
-/// What was decided.
+/// The offer to make or withdraw.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     instance: Instance,
@@ -37,7 +37,7 @@ impl LogicalUnit for BackupPrepare {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        // A sealed one was checked at its submission.
+        // A sealed secret was already checked when the job was submitted.
         let is_weak = !self.offer.contains(SECRET)
             || self.offer.reveal(SECRET).is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
         if self.offer.names().next().is_some() && is_weak {
@@ -78,7 +78,7 @@ impl LogicalUnit for BackupPrepare {
             check_readable(instance)?;
             let contents = Contents { raw: true, include_private: true };
             let mut config = of_instance(contents, state, instance, facts.now)?;
-            // The node corrects them when it offers the disks.
+            // The node corrects these sizes when it offers the disks.
             for (index, disk) in instance.disks.iter().enumerate() {
                 config.set("instance", format!("disk{index}_dump_bytes"), disk.size.bytes());
             }

@@ -1,4 +1,4 @@
-//! OP_BACKUP_PRUNE.
+//! OP_BACKUP_PRUNE: removes backups from a repository.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -15,7 +15,7 @@ use crate::repository::{Task, backup_id, find, no_backup, none_of};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, need, one_stage, some_names, wrong_input};
 
-/// Most ids of one opcode. Each step repeats them.
+/// The maximum number of backup IDs in one opcode. Every step stores a copy of them.
 const IDS_MAX: usize = 1_000;
 
 fn victims(op: &BackupPrune) -> Result<Victims, Fault> {

@@ -1,4 +1,4 @@
-//! OP_BACKUP_REMOVE (rows O61, C5).
+//! OP_BACKUP_REMOVE: removes the exports of an instance from all nodes.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -18,7 +18,7 @@ impl LogicalUnit for BackupRemove {
     type Plan = Vec<Step>;
     const UPDATES_CONFIG: bool = false;
 
-    /// An export of this name holds the same lock.
+    /// A running export with this name holds the same lock.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([(LockName::instance(&self.instance_name), LockMode::Exclusive)]))
     }
@@ -27,12 +27,13 @@ impl LogicalUnit for BackupRemove {
         Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::Exports))
     }
 
-    /// As in Ganeti, a missing export is no failure.
+    /// As in Ganeti, a missing export is not an error.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let name = &self.instance_name;
         let (keepers, silent) = keepers(state, facts, name)?;
         let mut steps = warnings(&silent);
-        // All of them: a node that was down when an export failed has a part that it does not list.
+        // Remove it from every node that answers: a node that was down when an export failed has a
+        // partial export that it does not list.
         let (all, _) = Asked::of(&[], state)?.answers(facts, &Question::exports());
         let all = all.iter().map(|(node, _)| (node.uuid, node.name.clone()));
         steps.extend(all.map(|node| remove_from(&node, name, None)));

@@ -1,4 +1,6 @@
-//! OP_BACKUP_RESTORE_DISKS. The backup is verified first, because the disks are overwritten.
+//! OP_BACKUP_RESTORE_DISKS: restores the disks of an existing instance from a backup.
+//!
+//! The backup is verified first, because the disks are overwritten.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -24,7 +26,7 @@ fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<Fo
     Ok(Question::backup(repository, source, backup_id(op.backup.as_ref())?))
 }
 
-/// The disks that are restored, each with its name in the backup.
+/// Returns the disks to restore, each with the name of its dump in the backup.
 fn pairs(
     op: &BackupRestoreDisks,
     instance: &Instance,
@@ -124,7 +126,7 @@ impl LogicalUnit for BackupRestoreDisks {
         {
             return Err(wrong_state(format!("instance {name} is not stopped; shut it down first")));
         }
-        // Another cluster may be reading its disks, and no serial would tell that they changed.
+        // Another cluster may be reading the disks, and the serial would not reveal the change.
         guest::not_offline(instance)?;
         check_writable(instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;

@@ -1,4 +1,4 @@
-//! What exports and imports decide. `tests/e2e/backup.rs` moves real data.
+//! Tests of how exports and imports are planned. `tests/e2e/backup.rs` moves real data.
 
 use gantry_model::jobs::locks::{LockMode, LockName};
 use gantry_model::jobs::steps::Act;
@@ -142,7 +142,8 @@ fn a_guest_is_not_stopped_for_a_zeroing_image_that_is_missing() {
     assert!(refusal(&rig, &zeroing_export()).contains("there is no image"));
 }
 
-/// An export of whole disks with the OS `tiny`, whose only interface is for the metadata service.
+/// Returns a fixture with a whole-disk export of OS `tiny`, whose only NIC is for the metadata
+/// service.
 fn with_talking_export() -> Rig {
     let mut rig = with_export();
     for config in rig.nodes.exports.values_mut() {

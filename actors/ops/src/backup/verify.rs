@@ -1,4 +1,4 @@
-//! OP_BACKUP_VERIFY.
+//! OP_BACKUP_VERIFY: checks the integrity of backups in a repository.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

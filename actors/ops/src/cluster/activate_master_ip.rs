@@ -1,4 +1,4 @@
-//! OP_CLUSTER_ACTIVATE_MASTER_IP (rows O14, C29).
+//! OP_CLUSTER_ACTIVATE_MASTER_IP: brings the master IP up.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -14,7 +14,7 @@ impl LogicalUnit for ClusterActivateMasterIp {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    /// Shared, and not exclusively as in Ganeti: nothing that other jobs do has to end for it.
+    /// Unlike in Ganeti, the big lock is only shared, because no other job has to finish first.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
     }

@@ -1,4 +1,4 @@
-//! OP_CLUSTER_DEACTIVATE_MASTER_IP (rows O15, C30).
+//! OP_CLUSTER_DEACTIVATE_MASTER_IP: takes the master IP down.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -14,12 +14,12 @@ impl LogicalUnit for ClusterDeactivateMasterIp {
     type Plan = Plan;
     const ON_MASTER_ONLY: bool = true;
 
-    /// Shared, and not exclusively as in Ganeti: nothing that other jobs do has to end for it.
+    /// Unlike in Ganeti, the big lock is only shared, because no other job has to finish first.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
     }
 
-    /// As in Ganeti, the next master has it again.
+    /// As in Ganeti, the next master brings the address up again.
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         master_ip::switch(state, Some(state.reign))
     }

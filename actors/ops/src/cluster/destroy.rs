@@ -1,4 +1,4 @@
-//! OP_CLUSTER_DESTROY (rows O2, C7).
+//! OP_CLUSTER_DESTROY: destroys a cluster that has no instances and no nodes but the master.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
-/// What was decided.
+/// The plan of OP_CLUSTER_DESTROY.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// Name of the master, the opcode's answer.
+    /// The name of the master, which is the opcode's result.
     master: String,
 }
 

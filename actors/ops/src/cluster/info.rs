@@ -1,4 +1,4 @@
-//! OP_CLUSTER_QUERY (row O3).
+//! OP_CLUSTER_QUERY: returns the cluster's configuration.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

@@ -1,5 +1,7 @@
-//! What the units on the cluster have to do with the address of the master (rows P63, O14, O15).
-//! They change what is set; the reign's own task follows, and they wait for it.
+//! Master IP handling that the cluster opcodes share.
+//!
+//! The opcodes only change the settings. A task on the master applies them, and the opcodes wait
+//! for that task.
 
 use std::net::IpAddr;
 
@@ -12,14 +14,17 @@ use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::opcodes::ClusterSetParams;
 use serde::{Deserialize, Serialize};
 
-/// The plan of a unit that takes the address up or down.
+/// The plan of an opcode that activates or deactivates the master IP.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     serial: Serial,
     settings: MasterIpSettings,
 }
 
-/// Decides that the address is up nowhere in a reign, or is up.
+/// Plans to keep the master IP down during the master term `off_in`, or up if that is `None`.
+///
+/// # Errors
+/// `WrongState` if there is no cluster or it has no master IP.
 pub(super) fn switch(state: &ClusterState, off_in: Option<ReignId>) -> Result<Plan, Fault> {
     let cluster = cluster(state)?;
     let settings = MasterIpSettings { off_in, ..cluster.settings.of_master_ip() };
@@ -31,8 +36,8 @@ pub(super) fn switch(state: &ClusterState, off_in: Option<ReignId>) -> Result<Pl
 }
 
 impl Plan {
-    /// Changes what is set, and waits until it is so. What fails there is told, and tried again by
-    /// the master.
+    /// Returns steps that store the settings and wait until they are applied. If applying them
+    /// fails, the job reports the error and the master keeps retrying.
     pub(super) fn steps(&self, name: &str) -> Vec<Step> {
         let change = ClusterChange { master_ip: Some(self.settings.clone()), ..Default::default() };
         let delta = ConfigDelta::ClusterChange { expected: Some(self.serial), change };
@@ -46,8 +51,8 @@ pub(super) fn cluster(state: &ClusterState) -> Result<&Cluster, Fault> {
     state.cluster.as_deref().ok_or_else(none)
 }
 
-/// What is to be set after OP_CLUSTER_SET_PARAMS, with lines for the job's log; nothing where it
-/// says nothing of it.
+/// Returns the master IP settings after OP_CLUSTER_SET_PARAMS, with lines for the job log, or
+/// `None` if the opcode does not change them.
 pub(super) fn modified(
     op: &ClusterSetParams,
     state: &ClusterState,
@@ -61,7 +66,7 @@ pub(super) fn modified(
         netdev: op.master_netdev.clone().or_else(|| former.netdev.clone()),
         netmask: op.master_netmask.or(former.netmask),
         use_external_script: op.use_external_mip_script.unwrap_or(former.use_external_script),
-        // As in Ganeti, it is up afterwards.
+        // As in Ganeti, the address is up after a change.
         off_in: None,
     };
     let refused = |text: String| Fault::new(FaultCode::WrongInput, text);
@@ -75,7 +80,7 @@ pub(super) fn modified(
     Ok(Some((settings, lines)))
 }
 
-/// The node that has an address for itself.
+/// Returns the name of the node whose primary or secondary address is `ip`.
 fn owner(state: &ClusterState, ip: IpAddr) -> Option<&str> {
     let has = |address: &str| host_of(address).parse() == Ok(ip);
     let mut nodes = state.nodes.values();
@@ -83,7 +88,7 @@ fn owner(state: &ClusterState, ip: IpAddr) -> Option<&str> {
     Some(node.name.as_str())
 }
 
-/// Of the nodes' addresses.
+/// Returns the IP version (4 or 6) of the nodes' primary addresses.
 fn ip_version(state: &ClusterState) -> u8 {
     let settings: Option<&ClusterSettings> = state.cluster.as_ref().map(|found| &found.settings);
     let of_address = || {
@@ -93,7 +98,7 @@ fn ip_version(state: &ClusterState) -> u8 {
     settings.and_then(|settings| settings.primary_ip_version).unwrap_or_else(of_address)
 }
 
-/// Ganeti's words, where it has some.
+/// Describes the changes for the job log, in Ganeti's words where it has a message.
 fn lines(former: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
     let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let ip = |settings: &MasterIpSettings| or_none(settings.ip.map(|ip| ip.to_string()));
@@ -113,7 +118,8 @@ fn lines(former: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> 
     lines
 }
 
-/// The address follows what was set. A failure is a warning, as in Ganeti: the change is made.
+/// Returns a step that waits until the new settings are applied. As in Ganeti, a failure is only a
+/// warning, because the configuration has already changed.
 pub(super) fn follow() -> Step {
     Step::new("move the master IP", Act::AwaitMasterIp).may_fail()
 }

@@ -1,4 +1,4 @@
-//! Units on the cluster.
+//! The logical units of the cluster opcodes.
 
 mod activate_master_ip;
 mod deactivate_master_ip;

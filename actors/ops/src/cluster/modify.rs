@@ -1,5 +1,7 @@
-//! OP_CLUSTER_SET_PARAMS (rows O12, C26). It calculates the cluster as it is to be, and stores it
-//! whole: a new setting needs one line in [`settings`].
+//! OP_CLUSTER_SET_PARAMS: changes cluster settings.
+//!
+//! It computes the new cluster configuration and stores it as a whole, so a new setting needs only
+//! one line in [`settings`].
 
 mod automatic;
 mod defaults;
@@ -27,10 +29,10 @@ use crate::node::Promoted;
 use crate::steps::allocator::check_name;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
-/// What was decided.
+/// The new configuration and the changes that follow from it.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// As it is to be, with its old serial.
+    /// The new configuration, still with the old serial.
     cluster: Box<Cluster>,
     promoted: Promoted,
     changes_master_ip: bool,
@@ -38,7 +40,7 @@ pub struct Plan {
     replica_nodes: BTreeSet<NodeUuid>,
     /// Changes outside of the cluster's own settings.
     others: Vec<ConfigDelta>,
-    /// For the job's log.
+    /// Lines for the job log.
     lines: Vec<String>,
 }
 
@@ -69,12 +71,12 @@ impl LogicalUnit for ClusterSetParams {
         check_name("default_iallocator", named)
     }
 
-    /// The nodes exclusively, and not shared as in Ganeti: two that fill the pool at once would
-    /// fill it twice. Nothing else needs them.
+    /// Only a change of the candidate pool size locks the nodes. Unlike in Ganeti, that lock is
+    /// exclusive, because two concurrent jobs would both fill the pool.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         let fills = self.candidate_pool_size.is_some();
         let nodes = fills.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive));
-        // No instance may be on its way that uses what is being disabled.
+        // No job may be creating an instance that uses what is being disabled.
         let disables = self.enabled_hypervisors.is_some() || self.enabled_disk_templates.is_some();
         let instances = disables.then(|| (LockName::set(LockLevel::Instance), LockMode::Shared));
         let settings = (LockName::settings(), LockMode::Exclusive);

@@ -1,4 +1,4 @@
-//! OP_QUERY (row O17). As in Ganeti, the tables that a client can ask for are not jobs.
+//! OP_QUERY: queries the `cluster` table. As in Ganeti, clients query other tables without a job.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

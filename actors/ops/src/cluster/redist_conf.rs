@@ -1,5 +1,7 @@
-//! OP_CLUSTER_REDIST_CONF (row O13). The log keeps all copies of the configuration up to date, so
-//! only the `config-update` hooks are left to run, as after every change.
+//! OP_CLUSTER_REDIST_CONF: runs the `config-update` hooks.
+//!
+//! Nothing has to be redistributed, because the Raft log keeps all copies of the configuration up
+//! to date.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_CLUSTER_RENAME (rows O11, X135). The name is not resolved, so the master IP stays as it is.
+//! OP_CLUSTER_RENAME: renames the cluster. The name is not resolved, so the master IP stays.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,10 +1,17 @@
-//! OP_CLUSTER_RENEW_CRYPTO (rows O16, C27, P65): new certificates, and a new authority if wanted.
+//! OP_CLUSTER_RENEW_CRYPTO: renews the node certificates, and optionally replaces the certificate
+//! authority (CA).
 //!
-//! Nothing is stopped. With a new authority: (a) it is made and believed beside the old one, (b)
-//! every node believes both, (c) it signs, and every node gets a certificate of it, (d) the old one
-//! is believed only of nodes that could not be reached, and only to renew, (e) the others stop
-//! believing it. Without, only (c). A node that does not answer is no reason to fail: it renews by
-//! itself when it comes back. The master is: nobody could come back to it.
+//! Nothing is stopped. Replacing the CA has five phases:
+//!
+//! 1. The new CA is created and trusted alongside the old one.
+//! 2. Every node trusts both CAs.
+//! 3. The new CA starts signing, and every node gets a certificate from it.
+//! 4. The old CA stays trusted only for unreachable nodes, and only to renew their certificates.
+//! 5. The renewed nodes stop trusting the old CA.
+//!
+//! Without a new CA, only the certificates are renewed. An unreachable node does not fail the job,
+//! because it renews automatically when it returns. A failure on the master does, because the
+//! other nodes need the master to renew.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,22 +37,22 @@ use crate::{LogicalUnit, need, one_stage};
 const NEW_KEY: &str =
     "* cluster.key was replaced; save the new one with `gantry state export --cluster-key`";
 
-/// What was decided.
+/// The nodes and certificate authorities that take part in a renewal.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The master, which cannot be left out.
+    /// The master, on which every step must succeed.
     master: Member,
-    /// The others that are to be asked.
+    /// The other online nodes.
     nodes: Vec<Member>,
-    /// Nodes that are marked offline: not asked.
+    /// The offline nodes, which are not contacted.
     offline: Vec<Member>,
-    /// The authority that signs now.
+    /// The CA that currently signs certificates.
     signing: AuthorityRecord,
-    /// The one that takes its place, and its key.
+    /// The new CA and its private key, if the CA is replaced.
     successor: Option<(AuthorityRecord, SealedSecret)>,
-    /// Certificates made before this are not new.
+    /// Certificates issued before this time do not count as renewed.
     issued_from: Timestamp,
-    /// Every step says what it does.
+    /// Whether every step writes a line to the job log.
     verbose: bool,
 }
 
@@ -106,7 +113,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         })
     }
 
-    /// Who is pending is known only after everybody has been asked to renew.
+    /// The pending nodes are known only after all renewal steps have run.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Some((successor, secret)) = &plan.successor else {
             return renewals(plan, &plan.signing);
@@ -124,7 +131,7 @@ impl LogicalUnit for ClusterRenewCrypto {
             .filter(|node| !left_behind.contains(&node.uuid));
         let alone = &successor.certificate;
         steps.extend(renewed.map(|node| {
-            // The old authority is retired: nothing can be taken back any more.
+            // The old CA is retired, so nothing can be rolled back any more.
             let step = believe(plan, node, alone, "only the new authority");
             step.may_fail().undone_by(None)
         }));
@@ -146,7 +153,11 @@ fn member(node: &Arc<Node>) -> Member {
     Member { uuid: node.uuid, name: node.name.clone() }
 }
 
-/// One rotation at a time: a third authority would leave the first one's nodes with nobody.
+/// Checks that no earlier CA rotation is unfinished. A third CA would lock out the nodes that still
+/// have certificates from the first.
+///
+/// # Errors
+/// `WrongState` if a rotation is running, or nodes still have certificates from the previous CA.
 pub fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
         let text = "the authority is already being replaced";
@@ -187,10 +198,11 @@ fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
     Step::new("sign with the new authority", to(successor)).undone_by(to(&plan.signing))
 }
 
-/// The master last: as long as it has its old certificate, whoever missed the bundle reaches it.
+/// The master renews last: while it has its old certificate, nodes that missed the new trust bundle
+/// can still reach it.
 fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
     let order = plan.nodes.iter().chain(std::iter::once(&plan.master));
-    // Nothing takes it back: a node with a newer certificate than it had is not worse off.
+    // There is no undo: a newer certificate does a node no harm.
     let step = |node: &Member| {
         let authority = authority.fingerprint.clone();
         let call = NodeRenewCertificate { authority, issued_from: plan.issued_from };
@@ -204,7 +216,7 @@ fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
     order.map(step).collect()
 }
 
-/// Everybody of whom it is not known that it has a new certificate.
+/// Returns the nodes that are not known to have a new certificate.
 fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     let has_renewed = |node: &&Member| {
         done.iter().any(|record| {

@@ -1,4 +1,4 @@
-//! OP_CLUSTER_REPAIR_DISK_SIZES (rows O9, S168): records the sizes that disks really have.
+//! OP_CLUSTER_REPAIR_DISK_SIZES: records the actual sizes of disks in the configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use crate::steps::guest;
 use crate::verify::{Depth, Evidence};
 use crate::{LogicalUnit, log_entry, one_stage, verify};
 
-/// What was decided.
+/// The size corrections, and the lines that report them in the job log.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Plan {
     changes: Vec<ConfigDelta>,
     lines: Vec<String>,
-    /// The answer.
+    /// The opcode's result.
     rows: Vec<ResizedDisk>,
 }
 
@@ -47,7 +47,7 @@ enum SkipReason {
     Growing,
     #[error("node {node}: it is offline")]
     NodeOffline { node: String },
-    /// `reason` is what the node, or the link to it, has said.
+    /// `reason` is the error from the node or from the connection to it.
     #[error("node {node}: {reason}")]
     NotExamined { node: String, reason: String },
     #[error("node {node}: the disk is empty")]
@@ -60,7 +60,7 @@ enum SkipReason {
     TooSmall,
 }
 
-/// The size to record, or why it is not known.
+/// Returns the size to record for `disk`, or the reason to skip it.
 fn real_size(
     state: &ClusterState,
     evidence: &Evidence,
@@ -113,7 +113,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
         let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
         for instance in instances(self, state)? {
             for node in instance.nodes().filter(is_online) {
-                // Looking for the disk of a provider attaches it.
+                // Looking up a provider's disk attaches it, so do that only for named instances.
                 let is_wanted = |disk: &Volume| {
                     disk.template().features().lookup != Lookup::Attach
                         || !self.instances.is_empty()

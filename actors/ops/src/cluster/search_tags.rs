@@ -1,4 +1,4 @@
-//! OP_TAGS_SEARCH (row O63).
+//! OP_TAGS_SEARCH: finds the tags that match a pattern.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

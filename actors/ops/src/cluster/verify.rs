@@ -1,4 +1,4 @@
-//! OP_CLUSTER_VERIFY (rows O4, C10): submits the jobs that do the work.
+//! OP_CLUSTER_VERIFY: submits the jobs that verify the configuration and each node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::Facts;
 use crate::steps::follow_ups::FollowUps;
 use crate::{LogicalUnit, one_stage};
 
-/// The named group, or all by their names.
+/// Returns the name of the given group, or the sorted names of all groups.
 pub(super) fn group_names(
     state: &ClusterState,
     named: Option<&GroupName>,

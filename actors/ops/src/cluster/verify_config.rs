@@ -1,4 +1,6 @@
-//! OP_CLUSTER_VERIFY_CONFIG (row O5). Unlike Ganeti's it locks nothing: it reads one snapshot.
+//! OP_CLUSTER_VERIFY_CONFIG: verifies the configuration.
+//!
+//! Unlike in Ganeti, it locks no objects, because it reads a single snapshot of the state.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -12,7 +14,7 @@ use crate::verify::Work;
 use crate::{LogicalUnit, one_stage, verify};
 
 impl LogicalUnit for ClusterVerifyConfig {
-    /// The lines, and whether there is no error among them.
+    /// The report's lines, and whether the report is free of errors.
     type Plan = (Vec<String>, bool);
     const UPDATES_CONFIG: bool = false;
 

@@ -1,4 +1,4 @@
-//! OP_CLUSTER_VERIFY_DISKS (rows O7, C11): submits a job for each node group.
+//! OP_CLUSTER_VERIFY_DISKS: submits a disk verification job for each node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,5 +1,5 @@
-//! OP_CLUSTER_VERIFY_GROUP (rows O6, X134): queries the nodes of a group, and runs the operator's
-//! own checks on them.
+//! OP_CLUSTER_VERIFY_GROUP: verifies the nodes of a group and runs the `cluster-verify` hooks on
+//! them.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -18,7 +18,7 @@ use crate::{Hook, HookEnv, HookObject, LogicalUnit, hooks, verify};
 
 const HOOK: &str = "cluster-verify";
 
-/// What was found, and the scripts that are still to run.
+/// The findings, and the hook scripts that still have to run.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     lines: Vec<String>,
@@ -41,7 +41,7 @@ fn online_nodes(op: &ClusterVerifyGroup, state: &ClusterState) -> Result<Vec<Nod
     Ok(nodes.filter(|node| !node.offline).map(|node| node.uuid).collect())
 }
 
-/// The nodes on which scripts have failed. The job's log already has their output.
+/// Returns a finding for each node on which scripts failed. Their output is already in the job log.
 fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> VerdictPart {
     let failure = |(run, record): (&HookRun, &StepRecord)| {
         let text = match record.result.as_ref()? {

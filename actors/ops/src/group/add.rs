@@ -1,4 +1,4 @@
-//! OP_GROUP_ADD (rows O51, X105).
+//! OP_GROUP_ADD: adds a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -14,14 +14,14 @@ use crate::steps::guest;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 
 impl LogicalUnit for GroupAdd {
-    /// The group to be.
+    /// The new group.
     type Plan = NodeGroup;
 
     fn arguments(&self) -> Result<(), Fault> {
         super::check_new_name("group_name", self.group_name.as_str())
     }
 
-    /// None: the log refuses a second group of the same name.
+    /// No group lock is needed, because the log rejects a second group with the same name.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
     }

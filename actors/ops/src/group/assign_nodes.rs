@@ -1,4 +1,4 @@
-//! OP_GROUP_ASSIGN_NODES (row O52).
+//! OP_GROUP_ASSIGN_NODES: moves nodes to another group.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +18,11 @@ use crate::steps::guest;
 use crate::steps::policy::check_networks;
 use crate::{LogicalUnit, node, one_stage, some_names, wrong_input, wrong_state};
 
-/// What was decided.
+/// The nodes to move, and their new group.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     group: GroupUuid,
-    /// Those that are not in it yet.
+    /// The named nodes that are not in the group yet.
     nodes: BTreeSet<NodeUuid>,
     warning: Option<String>,
 }
@@ -38,7 +38,7 @@ impl LogicalUnit for GroupAssignNodes {
         self.nodes.first().map(drop).ok_or_else(|| wrong_input("nodes: no node is given"))
     }
 
-    /// All groups, because those of the nodes are only certain under a lock.
+    /// Locks all groups, because the nodes' current groups could change before the locks are held.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let groups = (LockName::set(LockLevel::Nodegroup), LockMode::Exclusive);
         Ok(one_stage(guest::node_locks(named(self, state)?.into_iter()).chain([groups])))

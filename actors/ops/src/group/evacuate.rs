@@ -1,4 +1,4 @@
-//! OP_GROUP_EVACUATE (rows O56, X109).
+//! OP_GROUP_EVACUATE: submits the jobs that move all instances out of a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

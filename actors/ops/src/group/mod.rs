@@ -1,4 +1,4 @@
-//! Units on node groups, and what they share.
+//! The logical units of the node group opcodes, and their shared helpers.
 
 mod add;
 mod assign_nodes;
@@ -21,13 +21,16 @@ use crate::steps::parameters::{
     change_diskparams, change_ndparams, change_states, check_templates,
 };
 
-/// The group that an opcode names.
+/// Looks up a group by name or UUID.
+///
+/// # Errors
+/// `UnknownEntity` if the group does not exist.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &GroupName) -> Result<&'a NodeGroup, Fault> {
     let named = |fault: Fault| Fault::new(fault.code, format!("group_name: {}", fault.message));
     state.find_group(name).map(AsRef::as_ref).map_err(named)
 }
 
-/// The group alone.
+/// Locks the group exclusively.
 fn lock(state: &ClusterState, name: &GroupName) -> Result<LockStage, Fault> {
     Ok(one_stage([(LockName::nodegroup(find(state, name)?.uuid), LockMode::Exclusive)]))
 }
@@ -36,7 +39,7 @@ fn hook_env(name: &GroupName) -> HookEnv {
     HookEnv::about(name).set("GROUP_NAME", name)
 }
 
-/// Commands take ids as well as names, so a name must not look like an id (P20).
+/// Commands accept UUIDs as well as names, so a name must not look like a UUID.
 pub(super) fn check_new_name(field: &str, name: &str) -> Result<(), Fault> {
     match name.parse::<uuid::Uuid>() {
         Ok(_) => Err(wrong_input(format!("{field}: a name must not look like a UUID"))),
@@ -44,7 +47,7 @@ pub(super) fn check_new_name(field: &str, name: &str) -> Result<(), Fault> {
     }
 }
 
-/// The settings with the changes of an opcode.
+/// Returns `settings` with the opcode's changes applied.
 fn changed(
     op: &GroupSetParams,
     cluster: &Cluster,
@@ -59,7 +62,7 @@ fn changed(
         own.policy = change.over(own.policy);
         check_templates(cluster, own.policy.disk_templates.as_deref().unwrap_or_default())?;
         match own.policy.limits_over(&cluster.policy).check() {
-            // The standard instance is the cluster's, and need not fit every group.
+            // The standard instance spec belongs to the cluster and need not fit every group.
             Ok(()) | Err(PolicyError::Standard) => {}
             Err(error) => return Err(wrong_input(format!("ipolicy: {error}"))),
         }

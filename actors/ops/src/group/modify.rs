@@ -1,4 +1,4 @@
-//! OP_GROUP_SET_PARAMS (rows O53, X106).
+//! OP_GROUP_SET_PARAMS: changes the settings of a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,10 +16,10 @@ use crate::steps::guest;
 use crate::steps::policy::newly_violating;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input};
 
-/// What was decided.
+/// The changed group, and a warning about instances that violate its new policy.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// With its new settings.
+    /// The group with its new settings.
     group: NodeGroup,
     warning: Option<String>,
 }
@@ -67,7 +67,7 @@ impl LogicalUnit for GroupSetParams {
         vec![step.says_if(plan.warning.clone())]
     }
 
-    /// Names and new values of what was changed.
+    /// Returns the name and new value of each changed parameter.
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let own = &plan.group.settings;
         let all = [

@@ -1,4 +1,4 @@
-//! OP_GROUP_REMOVE (rows O54, X107).
+//! OP_GROUP_REMOVE: removes an empty node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_GROUP_RENAME (rows O55, C53, X108).
+//! OP_GROUP_RENAME: renames a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{check_new_name, find, lock};
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
-/// What was decided.
+/// The group to rename.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     group: GroupUuid,
@@ -41,7 +41,7 @@ impl LogicalUnit for GroupRename {
         Ok(Plan { group: group.uuid, old_name: group.name.clone() })
     }
 
-    /// On the master and on all nodes of the group.
+    /// The scripts run on the master and on all nodes of the group.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let group = find(state, &self.group_name).ok()?.uuid;
         let members = state.nodes.values().filter(|node| node.group == group);

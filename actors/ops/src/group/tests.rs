@@ -1,4 +1,4 @@
-//! What groups set for their members, and which changes of groups are refused.
+//! Tests of the settings that nodes inherit from their group, and of refused group changes.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, OpCode};

@@ -1,4 +1,4 @@
-//! OP_GROUP_VERIFY_DISKS (rows O8, S167): which disks are missing, and which need activating.
+//! OP_GROUP_VERIFY_DISKS: reports the disks of a group that are missing or need activating.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::verify::{Depth, Evidence};
 use crate::{LogicalUnit, one_stage, verify};
 
 impl LogicalUnit for GroupVerifyDisks {
-    /// The answer.
+    /// The opcode's result.
     type Plan = DiskCheck;
     const UPDATES_CONFIG: bool = false;
 

@@ -1,4 +1,4 @@
-//! What scripts are told: variables, in Ganeti's names and forms (X96, X97).
+//! The environment of hook scripts, with Ganeti's variable names and value formats.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,18 @@ use gantry_model::config::{Disk, Instance, Network, Nic, NicMode, NicParams};
 use gantry_model::names::InstanceName;
 use gantry_model::params::ParameterSet as _;
 
-/// The state before the opcode, and that of which scripts are told: the same, or as it will be when
-/// the opcode is done.
+/// The cluster states from which a hook's environment is built.
 #[derive(Clone, Copy)]
 pub struct HookStates<'a> {
+    /// The state before the opcode.
     pub before: &'a ClusterState,
-    /// Now, from where a script stands.
+    /// The state to describe: `before` for the `GANETI_` variables, and the projected state after
+    /// the opcode for the `GANETI_POST_` variables.
     pub now: &'a ClusterState,
 }
 
 impl HookStates<'_> {
-    /// Variables of an instance; of one that is gone now, as it was.
+    /// Returns the variables of an instance, from the earlier state if it has been removed.
     pub(crate) fn instance(&self, name: &InstanceName) -> HookEnv {
         let found = [self.now, self.before]
             .into_iter()
@@ -25,41 +26,41 @@ impl HookStates<'_> {
         found.map(|(state, instance)| HookEnv::of_instance(state, instance)).unwrap_or_default()
     }
 
-    /// Variables of the cluster, which may be gone now.
+    /// Returns the variables of the cluster, from the earlier state because it may be destroyed.
     pub(crate) fn cluster(&self) -> HookEnv {
         let name = self.before.cluster.as_ref().map(|cluster| cluster.name.to_string());
         HookEnv::about(name.unwrap_or_default())
     }
 }
 
-/// Variables, by their names without a prefix.
+/// Environment variables, keyed by their names without the `GANETI_` prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookEnv(BTreeMap<String, String>);
 
 impl HookEnv {
-    /// What the opcode is about.
+    /// Creates an environment with `OP_TARGET`, the object of the opcode.
     pub(crate) fn about(target: impl ToString) -> Self {
         Self::default().set("OP_TARGET", target)
     }
 
-    /// One more variable.
+    /// Sets a variable.
     pub(crate) fn set(mut self, name: impl Into<String>, value: impl ToString) -> Self {
         self.0.insert(name.into(), value.to_string());
         self
     }
 
-    /// The variables of a network, each with this before its name.
+    /// Adds the variables of a network, with `prefix` before each name.
     pub(crate) fn with_network(self, prefix: &str, network: &Network) -> Self {
         let all = network.variables().into_iter();
         all.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
     }
 
-    /// One more that is true or not.
+    /// Sets a variable to `True` or `False`.
     pub(crate) fn flag(self, name: &str, flag: bool) -> Self {
         self.choice(name, Some(flag))
     }
 
-    /// One more that is true, or not, or was not said.
+    /// Sets a variable to `True`, `False` or `None`.
     pub(crate) fn choice(self, name: &str, choice: Option<bool>) -> Self {
         let word = match choice {
             Some(true) => "True",
@@ -69,12 +70,12 @@ impl HookEnv {
         self.set(name, word)
     }
 
-    /// By their full names.
+    /// Returns the variables with `prefix` before each name.
     pub(super) fn named(self, prefix: &str) -> BTreeMap<String, String> {
         self.0.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value)).collect()
     }
 
-    /// All that there is to say of an instance, with what it has from the cluster.
+    /// Builds all variables of an instance, including the values that it inherits from the cluster.
     pub(crate) fn of_instance(state: &ClusterState, instance: &Instance) -> Self {
         let Some(defaults) = state.defaults_on(instance.primary) else { return Self::default() };
         let cluster = defaults.cluster;
@@ -85,7 +86,7 @@ impl HookEnv {
         let mut env = Self::about(&instance.name)
             .set("INSTANCE_NAME", &instance.name)
             .set("INSTANCE_PRIMARY", state.name_of_node(instance.primary))
-            // The first is what Ganeti sets, the other what its manual says (Z5).
+            // Ganeti sets the first name, but its manual documents the second.
             .set("INSTANCE_SECONDARIES", &secondary)
             .set("INSTANCE_SECONDARY", secondary)
             .set("INSTANCE_OS_TYPE", &instance.os)

@@ -1,4 +1,4 @@
-//! Tests of where hooks stand among the steps of an opcode, and of what they are told.
+//! Tests of where hook steps run among an opcode's steps, and of the scripts' environment.
 
 use gantry_model::config::{Nic, NicOverrides};
 use gantry_model::deltas::ConfigDelta;
@@ -14,7 +14,7 @@ use super::*;
 use crate::rig::{Rig, journal, node_id, node_name};
 use crate::samples;
 
-/// What is run on which node, phase by phase, and `-` for all steps of the unit.
+/// Summarizes steps as `DIRECTORY NODE` for each hook run, and one `-` for the opcode's own steps.
 fn course(steps: &[StepRecord]) -> Vec<String> {
     let mut course: Vec<String> = Vec::new();
     for record in steps {
@@ -55,7 +55,7 @@ fn course_of(rig: Rig, op: impl Into<OpCode>) -> Vec<String> {
     course(&journal(&op, &plan).0)
 }
 
-/// What the scripts of one directory are told.
+/// Returns the environment of the scripts in `directory`.
 fn told(rig: &Rig, op: impl Into<OpCode>, directory: &str) -> BTreeMap<String, String> {
     let (op, plan) = planned(rig, op);
     let (steps, _) = journal(&op, &plan);
@@ -188,7 +188,7 @@ fn a_node_runs_scripts_while_it_is_in_use() {
     assert_eq!(comes[..4], expected);
 }
 
-/// Ganeti asks it, and who cannot be asked for leave cannot be refused either.
+/// Unlike in Ganeti, the node runs no pre scripts, so it cannot veto its own demotion.
 #[test]
 fn a_node_has_no_say_in_what_is_taken_from_it() {
     let modify = || NodeSetParams { auto_promote: true, ..samples::modify_node(3) };
@@ -215,7 +215,7 @@ fn a_node_has_no_say_in_what_is_taken_from_it() {
     assert!(facts.iter().all(|(node, _, _)| *node != node_id(3)), "it may be silent: {facts:?}");
 }
 
-/// Nobody else can do anything while a node is removed: an ordinary node must not make that long.
+/// No other job runs while a node is removed, so an ordinary node must not delay the removal.
 #[test]
 fn the_cluster_waits_shortly_for_scripts_of_ordinary_nodes_and_not_for_those_afterwards() {
     let (op, plan) = planned(&with_scripts(Rig::new()), samples::remove_node(3));
@@ -310,7 +310,7 @@ fn a_start_tells_what_ganeti_tells() {
         expected.extend(is_of_instance.then(|| (format!("POST_{name}"), value)));
     }
     let named = expected.into_iter().map(|(name, value)| (format!("GANETI_{name}"), value));
-    // The rest are ids, and parameters of the hypervisor.
+    // The remaining variables are UUIDs and hypervisor parameters.
     let is_rest = |name: &str| name.ends_with("_UUID") || name.contains("INSTANCE_HV_");
     let (rest, said): (BTreeMap<_, _>, BTreeMap<_, _>) =
         env.into_iter().partition(|(name, _)| is_rest(name));
@@ -330,7 +330,7 @@ fn nic() -> Nic {
     }
 }
 
-/// As the functions of Ganeti 3.1 build it, but for the second name of the secondary node.
+/// The environment that Ganeti 3.1 builds, plus `INSTANCE_SECONDARY`.
 const START: &str = "
     CLUSTER=cluster.example
     FORCE=False
@@ -393,7 +393,7 @@ fn a_unit_that_says_it_changes_nothing_does_not() {
     for sample in samples::all() {
         let plan = sample.rig.check(&sample.op).expect("not refused");
         let (steps, _) = journal(&sample.op, &plan);
-        // Submitting jobs is no change of the configuration; those jobs run the hook themselves.
+        // Submitting jobs does not change the configuration; those jobs run the hook themselves.
         let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
         let changes = steps.iter().any(|record| match &record.step.act {
             Act::Config(deltas) => deltas.iter().any(is_change),

@@ -1,4 +1,4 @@
-//! OP_IMAGE_ADD, which Ganeti does not have.
+//! OP_IMAGE_ADD: adds an image from a file or a URL. Ganeti has no such opcode.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -37,8 +37,8 @@ fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault
     usable(state, name).map(AsRef::as_ref)
 }
 
-/// Whether a file is an image. One that has to be verified is not looked into before that, and of a
-/// `.qcow2.xz` it is only known after it is unpacked.
+/// Returns the query that checks whether the source file is an image, if that can be done up front.
+/// A file must not be parsed before it is verified, and a compressed one must be unpacked first.
 fn question(op: &ImageAdd) -> Option<Question<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
     let is_packed = [".gz", ".xz", ".zst"].iter().any(|it| op.source.ends_with(it));

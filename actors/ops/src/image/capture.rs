@@ -1,4 +1,4 @@
-//! OP_IMAGE_CAPTURE, which Ganeti does not have.
+//! OP_IMAGE_CAPTURE: creates an image from an instance's first disk. Ganeti has no such opcode.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

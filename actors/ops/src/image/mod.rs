@@ -1,7 +1,7 @@
-//! The cluster's images: their opcodes, and what the OS `image:NAME` means for an instance.
+//! The image opcodes, and the checks for instances whose OS is `image:NAME`.
 //!
-//! Images have no locks. Each has its own id from the start, and the configuration refuses a name
-//! that is taken or an image that is gone; the job that loses then rolls back.
+//! Images have no locks. Each image gets its UUID before it is stored, and the configuration
+//! rejects a name that is taken or an image that was removed. The job that loses a race rolls back.
 
 mod add;
 mod capture;
@@ -26,7 +26,7 @@ use super::wrong_input;
 use crate::steps::guest;
 use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
 
-/// A line for the job's log if a change gives an existing instance its first seed.
+/// Returns a warning if a change gives an existing instance its first cloud-init seed.
 pub(super) fn new_seed_warning(
     cluster: &Cluster,
     old: &Instance,
@@ -38,7 +38,7 @@ pub(super) fn new_seed_warning(
     (!has_seed(old) && has_seed(new)).then(|| text.to_owned())
 }
 
-/// Refuses parameters of an image that would have no effect.
+/// Refuses image and cloud-init parameters that would have no effect.
 pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
     if let (Some(_), Some(name)) =
         (image_of(&instance.os), instance.osparams_private.names().next())
@@ -59,7 +59,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     }
 }
 
-/// An image that is about to be made.
+/// An image that is about to be created.
 #[derive(Serialize, Deserialize)]
 pub struct NewImage {
     uuid: ImageUuid,
@@ -80,7 +80,8 @@ impl NewImage {
         Step::new(name, call(action)).undone_by(call(ImageAction::Remove))
     }
 
-    /// The last step. What the image contains is only known by then, so a plan shows no size.
+    /// Returns the last step, which adds the image to the configuration. The content is known only
+    /// after the earlier steps have run, so a displayed plan shows no size.
     fn add(&self, done: &[StepRecord]) -> Step {
         let content = done.iter().find_map(|record| match record.answer::<NodeImage>()? {
             ImageAnswer::Stored(content) => Some(content.clone()),

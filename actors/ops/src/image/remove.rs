@@ -1,4 +1,4 @@
-//! OP_IMAGE_REMOVE, which Ganeti does not have.
+//! OP_IMAGE_REMOVE: removes an image and its copies. Ganeti has no such opcode.
 
 use std::sync::Arc;
 
@@ -25,13 +25,14 @@ impl LogicalUnit for ImageRemove {
         Ok(one_stage([]))
     }
 
-    /// Only to find out which nodes answer.
+    /// The queries only serve to find out which nodes are reachable.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::BootId))
     }
 
-    /// The configuration first, so that it never names an image without copies. Then all nodes,
-    /// because one may have a part, or be fetching it; before them those that it fetches from.
+    /// The configuration changes first, so that it never lists an image without copies. Then every
+    /// reachable node removes the image, because it may have a partial copy or be fetching one.
+    /// Nodes with a full copy go first, because the others fetch from them.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let image = find_image(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
         let answers = |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();

@@ -1,4 +1,4 @@
-//! What the log decides when jobs on images meet, and what an instance gets of its image.
+//! Tests of races between image jobs, and of the cloud-init seed that an instance gets.
 
 use gantry_model::opcodes::OpCode;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::samples::images::{add, install, with_image};
 use crate::samples::model::op;
 use crate::steps::guest;
 
-/// Decides one job, lets another one overtake it, and returns why the first one fails.
+/// Plans `first`, runs `second` before its steps, and returns the error with which `first` fails.
 fn overtaken(mut rig: Rig, first: OpCode, second: OpCode) -> String {
     let steps = all_steps(&first, &rig.check(&first).expect("accepted"));
     rig.seed += 1;

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_MULTI_ALLOC (rows O32, X156).
+//! OP_INSTANCE_MULTI_ALLOC: places a batch of instances and submits a job to create each.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,14 @@ use crate::steps::follow_ups::FollowUps;
 use crate::steps::{allocator, guest};
 use crate::{LogicalUnit, one_stage, some_names, wrong_input};
 
-/// Most instances of a batch. Higher makes log entries of several megabytes.
+/// The maximum size of a batch. A higher limit would allow log entries of several megabytes.
 const INSTANCES_MAX: usize = 1_000;
 
-/// The same if the cluster chooses their nodes. Higher holds up the master while it calculates.
+/// The maximum size of a batch that needs placement. A higher limit would stall the master while it
+/// computes the placement.
 const PLACED_MAX: usize = 200;
 
-/// What was decided.
+/// The creation jobs, and which instances could be placed.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Plan {
     jobs: FollowUps,
@@ -92,7 +93,7 @@ impl LogicalUnit for InstanceMultiAlloc {
         check_iallocator(self.iallocator.as_ref(), &[&self.instances[0].pnode])
     }
 
-    /// None: each creation checks under its own locks that its node still has room.
+    /// Locks no objects: each creation checks under its own locks that its node still has capacity.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
     }

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_CHANGE_GROUP (rows O50, X131).
+//! OP_INSTANCE_CHANGE_GROUP: submits the jobs that move an instance to another node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_CONSOLE (row O43).
+//! OP_INSTANCE_CONSOLE: returns how to connect to the console of a running instance.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

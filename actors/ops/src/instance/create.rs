@@ -1,4 +1,4 @@
-//! OP_INSTANCE_CREATE (rows O31, C60, I1).
+//! OP_INSTANCE_CREATE: creates an instance, or imports or restores one.
 
 mod content;
 mod disks;
@@ -53,40 +53,40 @@ use crate::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, image, need, one_stage, os,
 };
 
-/// Most disks of one instance.
+/// The maximum number of disks of an instance.
 const DISKS_MAX: usize = gantry_model::config::DISKS_MAX as usize;
 
-/// Largest disk: 64 TiB, the most that QEMU and the file systems we know take in one image. A
-/// higher number is a mistake in the unit.
+/// The maximum disk size: 64 TiB, the most that QEMU and common file systems support in one image.
+/// A larger size is most likely given in the wrong unit.
 pub(crate) const DISK_SIZE_MAX: MiB = MiB(64 * 1024 * 1024);
 
-/// What was decided.
+/// Everything that the steps of a creation need.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance to be.
+    /// The new instance.
     instance: Instance,
     node: Node,
-    /// The guest of its first run.
+    /// The guest specification for the first start.
     spec: GuestSpec,
-    /// Image for disk 0.
+    /// The image to write to disk 0.
     image: Option<Imaging>,
-    /// What installs its OS afterwards.
+    /// The OS scripts that install or import the instance.
     scripts: Option<Scripts>,
-    /// What fills its disks instead.
+    /// The export or backup that fills the disks instead of an installation.
     import: Option<Import>,
-    /// Whether it may be started: one on which nothing is installed is not, whatever was asked for.
+    /// Whether the instance may be started. With `no_install` it is not, even if that is requested.
     may_start: bool,
-    /// The volumes that become its disks; empty if new ones are made.
+    /// The existing volumes that become the disks; empty if new disks are created.
     adopted: Vec<DiskLocation>,
-    /// What the node's other instances may be promised at most, if it is started.
+    /// The most memory that may be promised to the node's other instances if this one is to start.
     memory_limit: Option<MiB>,
-    /// Whether its disks are wiped.
+    /// Whether the new disks are wiped.
     wipes: bool,
-    /// Whether a secondary node was named and there is nothing to do for it.
+    /// Whether a secondary node was named although the disk template is not mirrored.
     ignores_secondary: bool,
-    /// The nodes that an allocator has chosen; none if they were named.
+    /// The nodes that an allocator has selected; empty if the opcode names its nodes.
     chosen: Vec<NodeName>,
-    /// What is said of that.
+    /// The job log message about the allocator's selection.
     choice: Option<String>,
 }
 
@@ -102,7 +102,7 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        // Where both name a lock, the import's mode is the stronger one.
+        // If both request the same lock, the import's stronger mode wins.
         let networks: BTreeMap<_, _> =
             network_locks(state, self.nics.iter()).chain(import::locks(self, state)).collect();
         let networks =
@@ -116,8 +116,8 @@ impl LogicalUnit for InstanceCreate {
         let secondary = find_secondary(self, state)?.map(|node| node.uuid);
         let nodes = std::iter::once(find_node(self, state)?.uuid).chain(secondary);
         let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
-        // Without disks it only takes memory, which the log checks again. So creations on one node
-        // need not wait for each other, and share the flushes of the log.
+        // A diskless instance only takes memory, which the log checks again. So such creations on
+        // one node need not wait for each other, and can share log flushes.
         let is_diskless = self.disk_template == DiskTemplate::Diskless;
         let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
         let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
@@ -150,7 +150,7 @@ impl LogicalUnit for InstanceCreate {
         NameCheck::check(state, facts)?;
         let plan = if is_import(self) {
             let (op, os, import) = import::fill(self, state, facts)?;
-            // If this fails, the nodes were not asked.
+            // If this fails, the nodes were never queried; report the same error.
             queries(&op, state)?;
             let plan = decide(&op, state, facts)?;
             // The guest's metadata and its defaults depend on the OS.
@@ -163,7 +163,8 @@ impl LogicalUnit for InstanceCreate {
         if self.live {
             live::check(&plan)?;
         }
-        // Its ids depend on the time, so that it was asked about a guest with others.
+        // The generated IDs depend on the time, so the node was queried about a guest with other
+        // IDs. Find its answer by the kind of query.
         let mut answers = facts.answers.iter();
         let asked = answers.find(|(node, query, _)| {
             *node == plan.node.uuid && matches!(query, FactQuery::CanRun(_))
@@ -179,7 +180,7 @@ impl LogicalUnit for InstanceCreate {
             return Some(hook(state, plan.instance.nodes()));
         }
         let nodes: Vec<NodeUuid> = match self.pnode {
-            // Each of them may be the one.
+            // The allocator may select any of these nodes.
             None => takers(state).iter().map(|node| node.uuid).collect(),
             Some(_) => {
                 let secondary = find_secondary(self, state).ok()?.map(|node| node.uuid);
@@ -189,7 +190,7 @@ impl LogicalUnit for InstanceCreate {
         Some(hook(state, nodes))
     }
 
-    /// As in Ganeti its status is whether it is to be started, before and after.
+    /// As in Ganeti, `INSTANCE_STATUS` says whether the instance is to be started, in both phases.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         let env = HookEnv::of_instance(states.before, &plan.instance);
         let env = env.flag("INSTANCE_STATUS", self.start);
@@ -199,7 +200,7 @@ impl LogicalUnit for InstanceCreate {
         }
     }
 
-    /// What reads as zeros is not wiped.
+    /// Disks that already read as zeros are not wiped.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
         let mut steps = make_disks(plan);
@@ -243,7 +244,7 @@ impl LogicalUnit for InstanceCreate {
             }));
         }
         steps.extend(last_steps(self, (plan, adds), done));
-        // Only a reserved address keeps a network from being removed without its lock.
+        // A network without a reserved address could be removed, so keep its lock.
         let networks = instance.nics.iter().filter(|nic| nic.ip.is_none());
         let networks: BTreeSet<_> = networks.filter_map(|nic| nic.network).collect();
         let networks = networks.into_iter().map(|it| (LockName::network(it), LockMode::Shared));
@@ -256,7 +257,7 @@ impl LogicalUnit for InstanceCreate {
     }
 }
 
-/// From the time at which the disks have their content, or the guest no longer needs it there.
+/// Returns the steps that follow once the disks are filled, or, in a live restore, once they exist.
 fn last_steps(
     op: &InstanceCreate,
     (plan, mut adds): (&Plan, Step),
@@ -282,7 +283,7 @@ fn last_steps(
     steps
 }
 
-/// The arguments, which an import checks again with those of its export.
+/// Checks the argument values. An import checks them again after filling them in from its export.
 fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
     name_check(op).arguments()?;
     if !(is_import(op) && op.disks.is_empty()) {
@@ -308,7 +309,7 @@ fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, F
         return Ok(queries);
     }
     let node = find_node(op, state)?;
-    // One that may not be used is not asked either: it might not answer.
+    // Reject an unusable node before querying it, because it might not answer.
     check_node(node)?;
     let node = node.uuid;
     let cluster = guest::cluster(state)?;
@@ -323,8 +324,8 @@ fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, F
     Ok(queries)
 }
 
-/// Whether the node can run the guest is asked before its disks are made. What an allocator
-/// program chooses is not known yet.
+/// Returns the last round of queries, which asks whether the node can run the guest before its
+/// disks are created. If an external allocator selects the node, that allocator is queried instead.
 fn last_queries(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -341,12 +342,12 @@ fn last_queries(
     plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
 }
 
-/// Whether a node can run the guest; its disks are not there yet.
+/// Returns the query whether a node can run the guest, without its disks, which do not exist yet.
 fn can_run(spec: &GuestSpec) -> FactQuery {
     Question::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
 }
 
-/// Everything but whether the node can run the guest.
+/// Builds the plan and checks everything except whether the node can run the guest.
 fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let cluster = guest::cluster(state)?;
     if state.instance_by_name(&op.instance_name).is_some() {
@@ -395,7 +396,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
-    // Others can take the memory while the node is shared, or released for a sync or a script.
+    // Other jobs can take the memory while the node lock is shared, or is released for a resync or
+    // a script.
     let is_unlocked =
         op.disks.is_empty() || secondary.is_some() || scripts.is_some() || is_import(op);
     let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
@@ -424,7 +426,8 @@ fn hook(state: &ClusterState, nodes: impl IntoIterator<Item = NodeUuid>) -> Hook
     Hook::on("instance-add", HookObject::Instance, nodes)
 }
 
-/// Checks each value alone. Which of them exclude each other depends on the cluster's defaults.
+/// Checks each hypervisor parameter by itself. Conflicts between them depend on the cluster's
+/// defaults and are checked later.
 fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides, Fault> {
     match op.hvparams.names().find(|name| CLUSTER_ONLY.contains(name)) {
         Some(name) => {
@@ -524,7 +527,7 @@ fn new_instance(
     }
 }
 
-/// The node must know the hypervisor, even if the guest is not to be started now.
+/// Checks that the node has the hypervisor, even if the guest is not started now.
 fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), Fault> {
     let info = need(facts, node, &Question::node())?;
     let kind = spec.hvparams.kind();
@@ -535,7 +538,7 @@ fn check_hypervisor(node: &Node, spec: &GuestSpec, facts: &Facts) -> Result<(), 
     Ok(())
 }
 
-/// The disks, each on all its nodes.
+/// Returns the steps that create or adopt each disk on all its nodes.
 fn make_disks(plan: &Plan) -> Vec<Step> {
     let Plan { instance, node, adopted, .. } = plan;
     let mut steps = Vec::new();
@@ -549,8 +552,10 @@ fn make_disks(plan: &Plan) -> Vec<Step> {
     steps
 }
 
-/// The instance, and with `node_res` what its nodes lend it. Row L41: with the disks there the node
-/// itself is free for others; row L42: with the image on them so are its resources.
+/// Returns the locks to keep: the instance's, and with `node_res` the nodes' resource locks.
+///
+/// As in Ganeti, the node locks are released once the disks exist, and the resource locks once the
+/// image is written.
 fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> {
     let mut kept = vec![
         (LockName::bgl(), LockMode::Shared),
@@ -570,7 +575,7 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -
         .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))
 }
 
-/// From here on the instance is there, whatever becomes of its first start (row I1).
+/// Returns the step that adds the instance. It settles: the instance stays if its start fails.
 fn add_to_config(Plan { memory_limit, import, .. }: &Plan, instance: &Instance) -> Step {
     let check =
         memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });

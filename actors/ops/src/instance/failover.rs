@@ -1,4 +1,4 @@
-//! OP_INSTANCE_FAILOVER (rows O40, C63, I19, S87, S88).
+//! OP_INSTANCE_FAILOVER: stops an instance and starts it on another node.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -79,7 +79,7 @@ impl LogicalUnit for InstanceFailover {
         relocation::check(state, facts, instance, target, ignored)
     }
 
-    /// Before it no scripts run where the instance is: that node may be the reason for all this.
+    /// Pre-hooks do not run on the source node, whose failure may be the reason for the failover.
     fn hook(&self, state: &ClusterState, plan: Option<&Failover>) -> Option<Hook> {
         let hook = match plan {
             Some(plan) => {

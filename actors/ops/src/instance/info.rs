@@ -1,4 +1,6 @@
-//! OP_INSTANCE_QUERY_DATA (rows O47, X28). What a node does not answer is null.
+//! OP_INSTANCE_QUERY_DATA: the details behind `gnt-instance info`.
+//!
+//! Values that a node fails to report are null.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +18,13 @@ use crate::read_only::Inquiry;
 use crate::steps::guest;
 use crate::wrong_input;
 
-/// Most instances in one answer, which goes into the log. Each takes about 4 KiB.
+/// Maximum number of instances in one result, which is stored in the log. Each takes about 4 KiB.
 const INSTANCES_MAX: usize = 1_000;
 
 /// The major number of DRBD's devices.
 const DRBD_MAJOR: u32 = 147;
 
-/// Keys of the answer, and the columns that have their values.
+/// The keys of the result, each with the query field that provides its value.
 const COLUMNS: [(&str, &str); 22] = [
     ("name", "name"),
     ("config_state", "admin_state"),
@@ -151,7 +153,7 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
     });
     let (Some(link), Some(secondary)) = (disk.location.link(), instance.secondary) else {
         if disk.template().is_mirrored() {
-            // It has no device, so Ganeti's tools must not take it for DRBD.
+            // This disk has no DRBD device, so Ganeti's tools must not mistake it for DRBD.
             all["dev_type"] = json!(disk.template());
         }
         return all;
@@ -180,8 +182,8 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
     all
 }
 
-/// Path, major, minor, percent synchronized, seconds left, whether it is degraded, and its local
-/// storage: 1 is in order, 3 has failed.
+/// Returns Ganeti's block device status: path, major, minor, percent synchronized, seconds left,
+/// whether the disk is degraded, and the state of the local storage (1 is OK, 3 is failed).
 fn status(disk: &Disk, minor: u16, replica: &MirrorState) -> Value {
     let missing = replica.missing.0 as f64 / disk.size.0.max(1) as f64;
     let percent = (missing > 0.0).then(|| 100.0 * (1.0 - missing).max(0.0));

@@ -1,4 +1,4 @@
-//! OP_QUERY_FIELDS (row O18).
+//! OP_QUERY_FIELDS: lists the fields of a query resource.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

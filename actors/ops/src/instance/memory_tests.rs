@@ -1,4 +1,4 @@
-//! How much memory a guest gets between `minmem` and `maxmem`, and who may change that.
+//! Tests of how much memory a guest gets between `minmem` and `maxmem`.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::steps::Act;
@@ -11,14 +11,14 @@ use crate::rig::{Rig, all_steps};
 use crate::samples::model::modify;
 use crate::samples::{failover, migrate, startup, with_mirrored};
 
-/// The instance has 64 to 128 MiB, and each node this much for it.
+/// Gives the instance 64 to 128 MiB of memory, and every node `free` MiB of free memory.
 fn with_free(mut rig: Rig, free: u64) -> Rig {
     rig.run(modify(json!({ "beparams": { "minmem": 64 } })));
     rig.info.memory_free = MiB(free);
     rig
 }
 
-/// The balloon of the guest that the opcode starts or accepts.
+/// Returns the balloon target of the guest that the opcode starts or migrates.
 fn balloon(rig: &Rig, op: impl Into<OpCode>) -> Option<MiB> {
     let op = op.into();
     let steps = all_steps(&op, &rig.check(&op).expect("not refused"));

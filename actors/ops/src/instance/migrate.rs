@@ -1,8 +1,9 @@
-//! OP_INSTANCE_MIGRATE (rows O41, C64, I17, I18, D87).
+//! OP_INSTANCE_MIGRATE: live migration of an instance.
 //!
-//! The guest executes on its old node until it executes on its new one, under the next epoch; the
-//! configuration follows at once. Up to that moment everything can be taken back, from then on
-//! nothing is: what remains to be done on the old node is done by the clean-up, should it fail.
+//! The guest runs on the source node until it resumes on the target node under the next epoch, and
+//! the configuration is updated right afterwards. Before the switchover every step can be rolled
+//! back, after it none can. If the remaining work on the source node fails, `--cleanup` finishes
+//! it.
 
 mod cleanup;
 mod live;
@@ -29,29 +30,28 @@ use crate::steps::replica_checks::Consent;
 use crate::steps::{guest, relocation, target_node};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub enum Plan {
-    /// It moves while it runs.
+    /// The guest moves while it is running.
     Live(Box<Migration>),
-    /// It does not run, or must not move while it does.
+    /// The guest is not running, or must not be live-migrated.
     Failover(Box<Failover>),
-    /// An earlier migration is brought to its end, or back to its beginning.
+    /// An interrupted migration is completed or rolled back.
     CleanUp(Box<CleanUp>),
 }
 
 impl Plan {
-    /// The same to a node that was chosen among all, which is said first.
+    /// Adds the log message about the automatically chosen target node.
     fn chosen(self, says: String) -> Self {
         match self {
             Self::Live(plan) => Self::Live(Box::new(plan.chosen(says))),
             Self::Failover(plan) => Self::Failover(Box::new(plan.chosen(says))),
-            // Nothing is chosen for it.
+            // A cleanup never uses an allocator.
             Self::CleanUp(plan) => Self::CleanUp(plan),
         }
     }
 
-    /// The opcode as it is carried out: to the node that was chosen, if one was.
+    /// Returns the opcode with the plan's target node filled in.
     fn of(&self, op: &InstanceMigrate) -> InstanceMigrate {
         match self {
             Self::Live(plan) => op.to(plan.target().clone()),
@@ -170,7 +170,8 @@ impl LogicalUnit for InstanceMigrate {
     }
 }
 
-/// Asks whether the guest runs and can move as what its new node would make.
+/// Builds the query that checks whether the guest is running and matches the spec that the target
+/// node would start.
 fn movable(
     state: &ClusterState,
     instance: &Instance,
@@ -179,7 +180,8 @@ fn movable(
     Ok(Question::movable(spec))
 }
 
-/// Why it is failed over instead, in Ganeti's words, if it is. An error where it must not be.
+/// Returns Ganeti's message if the migration falls back to a failover. Fails with `WrongState` if
+/// the guest cannot migrate and the fallback is not allowed.
 fn fails_over(
     op: &InstanceMigrate,
     state: &ClusterState,
@@ -206,7 +208,7 @@ fn fails_over(
     }
 }
 
-/// Why the guest cannot move while it runs.
+/// Returns the reason why the guest cannot be live-migrated, if there is one.
 fn cannot_move(
     state: &ClusterState,
     instance: &Instance,

@@ -1,4 +1,4 @@
-//! Units on instances.
+//! Logical units for instances.
 
 mod batch_create;
 mod change_group;
@@ -25,7 +25,7 @@ mod startup;
 
 pub(super) use self::create::check_disk;
 
-/// Nobody has started or changed it since it had this serial.
+/// Fails with `WrongState` if the instance has been started or modified since it had `serial`.
 pub(super) fn check_serial(
     instance: &gantry_model::config::Instance,
     serial: Option<u64>,

@@ -1,7 +1,8 @@
-//! OP_INSTANCE_SET_PARAMS (rows O48, X122).
+//! OP_INSTANCE_SET_PARAMS: modifies an instance.
 //!
-//! New disks are created before the configuration names them, and old ones are removed after it has
-//! forgotten them. A running guest gets its devices at once, and all else at its next start.
+//! New disks are created before they are added to the configuration, and old disks are deleted
+//! after they are removed from it. Device changes are hotplugged into a running guest, and all
+//! other changes take effect at its next start.
 
 mod balloon;
 mod convert;
@@ -40,7 +41,6 @@ use crate::{
     wrong_input,
 };
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     old: Instance,
@@ -49,50 +49,50 @@ pub struct Plan {
     node: Node,
     /// Whether the cluster wipes new disks.
     wipes: bool,
-    /// Names and values of what changes, as the command prints them.
+    /// The names and new values of the changed items, as the command prints them.
     changes: Vec<(String, String)>,
     /// The devices and parameters that change, such as `nic/0` and `be/vcpus`.
     touched: Vec<String>,
     /// The disks that leave the instance and keep their data.
     detached: Vec<DetachedDisk>,
-    /// The new disks that exist already.
+    /// The existing disks that are attached to the instance.
     attached: Vec<DiskUuid>,
-    /// Lets the OS check its parameters.
+    /// The step in which the OS verifies its parameters.
     verify: Option<Step>,
-    /// What happens to existing disks before new ones are created.
+    /// Steps on existing disks that run before new disks are created.
     before: Vec<Step>,
-    /// What fills the new disks.
+    /// Steps that fill the new disks.
     copies: Vec<Step>,
     /// Whether the running guest switches to copies of its disks.
     switches: bool,
-    /// What happens to existing disks once the configuration has changed.
+    /// Steps on existing disks that run after the configuration change.
     after: Vec<Step>,
-    /// For the job's log.
+    /// Lines for the job log.
     lines: Vec<String>,
-    /// Whether there is a guest.
+    /// Whether the guest is running.
     runs: bool,
-    /// The virtual CPUs of that guest. The configuration may be ahead of them.
+    /// The running guest's vCPU count, which may lag behind the configuration.
     running_vcpus: u32,
-    /// The memory that it uses.
+    /// The memory that the running guest uses.
     running_memory: MiB,
-    /// Whether its devices are changed.
+    /// Whether device changes are hotplugged.
     hotplugs: bool,
     plugs: Vec<hotplug::Plug>,
 }
 
 impl Plan {
-    /// Adds a line to the answer, with Ganeti's label.
+    /// Adds a change to the opcode's result, under Ganeti's label.
     fn show(&mut self, label: impl ToString, value: impl ToString) {
         self.changes.push((label.to_string(), value.to_string()));
     }
 
-    /// The same for a parameter, whose label is its name.
+    /// Adds a parameter change to the opcode's result and marks the parameter as touched.
     fn note(&mut self, name: impl ToString, value: impl ToString) {
         self.touched.push(name.to_string());
         self.show(name, value);
     }
 
-    /// Whether a running guest differs from one that is started afterwards.
+    /// Whether the change affects the guest's hardware.
     fn changes_guest(&self) -> bool {
         Hardware::of(&self.old) != Hardware::of(&self.new)
             || (self.hotplugs && (self.touches("be/vcpus") || self.touches("be/maxmem")))
@@ -120,7 +120,7 @@ impl Plan {
     }
 }
 
-/// Turns a refusal by the node into a warning if the change is forced, or the node is offline.
+/// Turns a failed node check into a warning if the change is forced or the node is offline.
 fn unless_forced(
     op: &InstanceSetParams,
     node: &Node,
@@ -138,14 +138,14 @@ fn unless_forced(
     }
 }
 
-/// Whether there is something for the OS to check. A parameter can always be removed.
+/// Whether the OS has to verify the change. Removing a parameter needs no verification.
 fn sets_os(op: &InstanceSetParams) -> bool {
     op.os_name.is_some()
         || op.osparams.iter().flatten().any(|(_, value)| value != PARAMETER_DEFAULT)
         || op.osparams_private.clone().without_value(PARAMETER_DEFAULT).names().next().is_some()
 }
 
-/// The disks that only the first instance has.
+/// Returns the disks that `instance` has and `other` does not.
 fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
     one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
 }
@@ -220,7 +220,7 @@ impl LogicalUnit for InstanceSetParams {
         super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
         crate::steps::exclusive::check(state, plan.new.nodes(), plan.changed())?;
         if sets_os(self) {
-            // A variant that was forced once stays accepted.
+            // A variant that was forced earlier remains accepted.
             let force_variant = self.force_variant || self.os_name.is_none();
             let checked = os::check_change((state, facts), (&plan.new, &plan.node), force_variant);
             let checked = checked.map(|verify| plan.verify = verify.filter(|_| !self.force));
@@ -243,7 +243,7 @@ impl LogicalUnit for InstanceSetParams {
         Hook::of_instance("instance-modify", state, &self.instance_name)
     }
 
-    /// As in Ganeti, scripts see the new values both before and after.
+    /// As in Ganeti, both pre-hooks and post-hooks see the new values.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         let env = HookEnv::of_instance(states.before, &plan.new);
         self.disk_template.into_iter().fold(env, |env, it| env.set("NEW_DISK_TEMPLATE", it))
@@ -299,7 +299,7 @@ impl LogicalUnit for InstanceSetParams {
     }
 }
 
-/// The instance with all changes.
+/// Applies all requested changes to a copy of the instance and returns the resulting plan.
 fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let cluster = guest::cluster(state)?;
     let old = guest::find(state, &op.instance_name)?.as_ref();
@@ -333,7 +333,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
     links::wire(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
-    // A guest can be started without marking its instance as up.
+    // A guest can be running although its instance is not marked as up.
     if op.offline == Some(true) && !node.offline {
         guest::check_stopped(state, facts, old, "change to offline")?;
     }
@@ -341,10 +341,10 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
     Ok(plan)
 }
 
-/// The node can start the changed guest, and has the memory that is promised to it.
+/// Checks that the node can start the modified guest and has enough memory for it.
 fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
     guest::primary(state, &plan.old)?;
-    // New ids depend on the time, so the node was asked about a guest with others.
+    // New ids depend on the time, so the query's spec has different ids and cannot be the key.
     let asked = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
     given(asked.map(|(_, _, answer)| answer), &plan.node)?;
     let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
@@ -367,7 +367,7 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let epoch = new.run_epoch;
     let stopped = !plan.node.offline;
     let changes = [
-        // Also if nothing differs, so that the serial is always checked.
+        // Included even if nothing differs, so that the serial is always checked.
         Some(InstanceChange::Hardware(Box::new(Hardware::of(&allocated(new, done))))),
         Some(os(new)).filter(|change| *change != os(old)),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
@@ -386,7 +386,7 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     };
     let detached = plan.detached.iter().map(|it| ConfigDelta::DiskDetach(Box::new(it.clone())));
     let attached = plan.attached.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
-    // The ports of a disk are given up before its next owner takes them.
+    // A disk's ports must be released before its next owner claims them.
     attached.chain(changes.into_iter().flatten().map(delta)).chain(detached).collect()
 }
 

@@ -1,7 +1,7 @@
-//! OP_INSTANCE_MOVE (rows O42, C65, S95 to S97, X128, D121).
+//! OP_INSTANCE_MOVE: moves an instance to another node by copying its disks.
 //!
-//! The copies get new ids, and so new names: two nodes may see the same directory or volume group
-//! by mistake, and the removal of the original must never hit the copy.
+//! The copies get new UUIDs and therefore new names. Two nodes may accidentally share a directory
+//! or volume group, and removing the original must never delete the copy.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
@@ -36,13 +36,11 @@ use crate::{
     wrong_state,
 };
 
-/// How often parts of one disk are copied again, and the wait before that. It covers the restart of
-/// a daemon and a short loss of the network; more keeps a guest down for a disk that cannot be
-/// read.
+/// Maximum number of retries per disk, each after [`RETRY_PAUSE`]. This covers a daemon restart or
+/// a short network outage. More retries would keep the guest down for an unreadable disk.
 const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE: Millis = Millis(5_000);
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     old: Instance,
@@ -54,7 +52,7 @@ pub struct Plan {
     compression: u8,
     /// Whether the cluster wipes new disks.
     wipes: bool,
-    /// If the guest keeps running.
+    /// The migration plan, for a live move.
     migration: Option<Box<Migration>>,
 }
 
@@ -88,7 +86,7 @@ fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
     }
 }
 
-/// The guest on the new node, which has no disks of it yet.
+/// Returns the guest's spec on the target node, without the disks, which do not exist there yet.
 fn outline(state: &ClusterState, instance: &Instance, target: &Node) -> Result<GuestSpec, Fault> {
     Ok(with_disks::as_asked(instance, &guest::spec_on(state, instance, target)?))
 }
@@ -184,7 +182,7 @@ impl LogicalUnit for InstanceMove {
         env.set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
 
-    /// If it fails while the guest is down, the watcher starts it again on the old node.
+    /// If the job fails while the guest is down, the watcher restarts the guest on the source node.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
@@ -199,7 +197,7 @@ impl LogicalUnit for InstanceMove {
             let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
             steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
             if old.disk_template.rules().kind != DiskKind::Record {
-                // This fails while somebody has a disk mounted.
+                // This fails while a disk is mounted.
                 steps.extend(steps_on(old, source.uuid, false));
                 let pairs = old.disks.iter().zip(&new.disks);
                 steps.extend(pairs.flat_map(|pair| copy(plan, pair, done)));
@@ -216,7 +214,7 @@ impl LogicalUnit for InstanceMove {
     }
 }
 
-/// The instance gets its new node and its new disks at once.
+/// Returns the step that assigns the new node and the new disks to the instance atomically.
 fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
     let new = &disk_sizes::allocated(new, done);
     let primary = target.uuid;
@@ -231,7 +229,7 @@ fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step
     Step::new(format!("assign the instance to node {}", target.name), give).settles()
 }
 
-/// The steps for one disk. A part that fails is copied again; those before it stay.
+/// Returns the steps that copy one disk. A failed chunk is retried, and earlier chunks are kept.
 fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
     let target = plan.target.uuid;
@@ -240,7 +238,7 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
     let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
     let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
     if to.size > from.size {
-        // Parts are whole MiB, and a file that a script has enlarged may end within one.
+        // Chunks are whole MiB, but a file that a script has enlarged may end inside one.
         let disk = Volume { size: to.size, ..plan.old.volume(from, source) };
         steps.insert(
             0,

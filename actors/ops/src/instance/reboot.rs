@@ -1,4 +1,4 @@
-//! OP_INSTANCE_REBOOT (rows O38, C76, I7, H134).
+//! OP_INSTANCE_REBOOT: reboots an instance.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
@@ -21,36 +21,35 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, last_stage};
 
-/// What is there before.
+/// The state of the guest before the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Before {
     /// A guest that can be reset.
     Resettable,
-    /// A guest that a reset would end.
+    /// A running guest that would exit on a reset.
     Running,
-    /// What is left of a guest that has ended by itself.
+    /// A guest that has exited on its own and has not been cleaned up.
     Ended,
-    /// Nothing.
+    /// There is no guest.
     Nothing,
 }
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the reboot.
     instance: Instance,
     node: Node,
-    /// The guest under a new epoch, if it has to be started anew.
+    /// The guest with a new epoch, in case it has to be restarted.
     spec: GuestSpec,
     before: Before,
-    /// Names the reset, if there is one.
+    /// Identifies the reset, if there is one.
     mark: Uuid,
-    /// Where the secondary replicas of its disks are to follow, if they are set up anew.
+    /// The secondary replicas, which are activated again unless the disks stay active.
     secondary: Option<Replicas>,
     leftovers: Vec<Step>,
 }
 
-/// Whether the guest stays and is only reset.
+/// Whether the guest is only reset instead of restarted.
 fn is_reset(op: &InstanceReboot, before: Before) -> bool {
     op.reboot_type == RebootType::Soft && before == Before::Resettable
 }
@@ -62,8 +61,8 @@ impl LogicalUnit for InstanceReboot {
         guest::check_timeout(self.shutdown_timeout.0)
     }
 
-    /// The instance; and if it is not to run yet, what its node lends it, as for a start: the same
-    /// memory must not be promised twice.
+    /// Locks the instance. If it is not marked up, this also locks its node's resources, as a start
+    /// does, so that the same memory is not reserved twice.
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         if stage > 0 && !needs_promise(guest::find(state, &self.instance_name)?) {
             return Ok(last_stage([]));
@@ -135,9 +134,9 @@ impl LogicalUnit for InstanceReboot {
             .set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
     }
 
-    /// As Ganeti does it for kvm. `soft` does not ask the guest: it is reset, or killed where a
-    /// reset would end it. `hard` shuts it down and starts it with the present parameters, and
-    /// `full` sets up its disks anew, too. An instance that does not run is started.
+    /// As in Ganeti with KVM, `soft` resets the guest without asking it, or kills it if a reset
+    /// would make it exit. `hard` shuts the guest down and starts it with the current parameters.
+    /// `full` also reactivates its disks. An instance that is not running is started.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         if is_reset(self, plan.before) {
             return reset(plan);
@@ -188,7 +187,7 @@ fn reset(plan: &Plan) -> Vec<Step> {
     [reset].into_iter().chain(mark).collect()
 }
 
-/// Whether nobody has promised memory to it yet: it is not to run.
+/// Whether the instance has no memory reserved yet, because it is not marked up.
 fn needs_promise(instance: &Instance) -> bool {
     instance.admin_state != AdminState::Up
 }

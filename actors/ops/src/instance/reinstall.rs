@@ -1,4 +1,4 @@
-//! OP_INSTANCE_REINSTALL (rows O33, C69, I8).
+//! OP_INSTANCE_REINSTALL: installs an instance's OS again.
 //!
 //! Copies an image onto the first disk of a stopped instance, runs the `create` script of its OS,
 //! or both. Nothing is wiped before all checks have passed and the image is on the node.
@@ -31,27 +31,26 @@ use crate::steps::wipe::{wipe_disks, wipe_parts};
 use crate::steps::{disk_damage, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, os, wrong_input};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the reinstallation.
     instance: Instance,
-    /// Its first disk.
+    /// The instance's first disk.
     disk: Disk,
-    /// What is copied onto it.
+    /// The image to copy onto that disk.
     image: Option<Imaging>,
-    /// What installs the OS afterwards.
+    /// The OS scripts that run after the image is copied.
     scripts: Option<Scripts>,
-    /// The OS and its parameters afterwards, if they differ.
+    /// The new OS and its parameters, if anything about the OS changes.
     os: Option<(String, BTreeMap<String, String>)>,
-    /// The parameters of the OS that nobody is shown, if anything of it differs.
+    /// The new private OS parameters. They are recorded only if `os` is set.
     private: PrivateParams,
     node: Node,
     wiped: Vec<DiskUuid>,
 }
 
 impl Plan {
-    /// The disks that get a new content, and those that `is_included` adds.
+    /// Returns the disks whose content is replaced, plus those that match `is_included`.
     fn replaced_and(&self, is_included: impl Fn(&Disk) -> bool) -> Vec<DiskUuid> {
         let is_replaced =
             |disk: &Disk| disk.uuid == self.disk.uuid || self.wiped.contains(&disk.uuid);
@@ -59,14 +58,14 @@ impl Plan {
         disks.filter(|disk| is_replaced(disk) || is_included(disk)).map(|disk| disk.uuid).collect()
     }
 
-    /// A script may write to any disk.
+    /// Marks the affected disks as partly installed. An OS script may write to any disk.
     fn mark_unusable(&self) -> Step {
         let disks = self.replaced_and(|disk| self.scripts.is_some() && disk.damage.is_none());
         disk_damage::record(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
     }
 
-    /// Also the disks that an earlier attempt has marked: their data may be intact, and nobody
-    /// should have to wipe them to start the new system.
+    /// Clears the marks, including those of an earlier attempt. The data on those disks may be
+    /// intact, and starting the new system should not require wiping them.
     fn mark_usable(&self) -> Step {
         let disks = self
             .replaced_and(|disk| matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled)));
@@ -152,7 +151,7 @@ impl LogicalUnit for InstanceReinstall {
             )));
         }
         let scripts = || {
-            // A variant that was forced once stays accepted.
+            // A variant that was forced earlier remains accepted.
             let force = self.force_variant || self.os_type.is_none();
             let how = (force, Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]));
             Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, how)
@@ -172,7 +171,8 @@ impl LogicalUnit for InstanceReinstall {
         states.instance(&self.instance_name)
     }
 
-    /// The disk first: the configuration then says what is on it. Nothing brings back what was.
+    /// The disks are written first, so that the configuration describes their content. None of this
+    /// can be rolled back.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
         let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
@@ -206,7 +206,7 @@ impl LogicalUnit for InstanceReinstall {
             let osparams_private = plan.private.clone();
             let change = InstanceChange::Os { os, osparams, osparams_private };
             let instance = plan.instance.uuid;
-            // The steps before have changed the serial.
+            // The earlier steps have changed the serial.
             let act = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
             steps.push(Step::new("change the OS of the instance", act).says_if(says));
         }
@@ -215,7 +215,8 @@ impl LogicalUnit for InstanceReinstall {
     }
 }
 
-/// The new system never inherits the secrets in the TPM, even where wiping is off.
+/// Returns the disks to wipe. Firmware disks are always wiped, so that the new system never
+/// inherits the secrets in the TPM.
 fn wiped_disks(op: &InstanceReinstall, cluster: &Cluster, instance: &Instance) -> Vec<DiskUuid> {
     let is_wiped = |disk: &&Disk| {
         op.wipe_all_disks
@@ -230,14 +231,15 @@ fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
     os::has_scripts(os, instance.disk_template, instance.disks.len())
 }
 
-/// What Ganeti says first, in its words: which image, if that was said now, and that it is copied.
+/// Returns Ganeti's log lines for imaging: the image, if the opcode names one, and the target disk.
 fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
     let given = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
     let imaging = guest::imaging(&plan.instance, &plan.node, &plan.disk);
     given.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
 }
 
-/// Its OS parameters, with those that change. One of the cluster's images replaces a file.
+/// Returns the instance's OS parameters with the opcode's changes. Choosing one of the cluster's
+/// images as the OS removes an existing `os-image`.
 fn osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
     let mut osparams = instance.osparams.clone();
     if op.os_type.as_deref().and_then(image_of).is_some() {

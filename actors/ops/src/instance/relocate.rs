@@ -1,4 +1,6 @@
-//! OP_INSTANCE_RELOCATE. Ganeti has no such opcode: its guide lists the three commands by hand.
+//! OP_INSTANCE_RELOCATE: moves a mirrored instance to a given pair of nodes.
+//!
+//! Ganeti has no such opcode. Its guide lists three commands to run by hand instead.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_REMOVE (rows O34, C70, I10).
+//! OP_INSTANCE_REMOVE: removes an instance and its disks.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -18,12 +18,11 @@ use crate::steps::guest;
 use crate::steps::guest::Stray;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the removal.
     instance: Instance,
-    /// What runs of it on its secondary node.
+    /// The instance's guests on nodes other than the primary.
     strays: Vec<Stray>,
 }
 
@@ -68,9 +67,9 @@ impl LogicalUnit for InstanceRemove {
         states.instance(&self.instance_name).set("SHUTDOWN_TIMEOUT", timeout)
     }
 
-    /// Nothing here can be taken back once the guest has ended. It is marked as down first, so that
-    /// a removal which stops half-way leaves an instance that nobody starts, and that can be
-    /// removed again. As Ganeti's it says nothing as long as all goes well.
+    /// Nothing can be rolled back once the guest has stopped. The instance is marked down first, so
+    /// that an interrupted removal leaves an instance that is not restarted and can be removed
+    /// again. As in Ganeti, a successful removal logs nothing.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
         let mut steps = Vec::new();
@@ -88,7 +87,7 @@ impl LogicalUnit for InstanceRemove {
     }
 }
 
-/// On each node that has something of it.
+/// Returns the steps that remove a disk from each node that stores it.
 fn remove_disk(
     instance: &Instance,
     disk: &Disk,

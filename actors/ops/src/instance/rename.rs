@@ -1,5 +1,7 @@
-//! OP_INSTANCE_RENAME (rows O35, X127). Disk files move to a directory of the new name, and volumes
-//! get a tag with it. Then the `rename` script of the OS changes the host name inside the guest.
+//! OP_INSTANCE_RENAME: renames an instance.
+//!
+//! Disk files move to a directory with the new name, and volumes are tagged with it. Then the OS's
+//! `rename` script changes the host name inside the guest.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -26,8 +28,8 @@ fn name_check(op: &InstanceRename) -> NameCheck<'_> {
     NameCheck { name: &op.new_name, name_check: op.name_check, ip_check: op.ip_check }
 }
 
-/// Gives a disk of `instance` the location that goes with another name of its owner. Returns the
-/// step that moves it there, if its storage records that name.
+/// Updates a disk's location for a new owner name. Returns the step that renames the disk on the
+/// node, if its storage records the owner's name.
 pub(crate) fn give_to(
     instance: &Instance,
     disk: &mut Disk,
@@ -46,13 +48,12 @@ pub(crate) fn give_to(
     Some(step.undone_by(rename(&new, &old, old_owner)))
 }
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the rename.
     instance: Instance,
     scripts: Option<Scripts>,
-    /// Why the script of its OS cannot run.
+    /// The warning to log if the OS's `rename` script cannot run.
     warning: Option<String>,
 }
 
@@ -60,7 +61,7 @@ fn runs_script(instance: &Instance) -> bool {
     has_scripts(&instance.os, instance.disk_template, instance.disks.len())
 }
 
-/// The instance with its new name, and the steps that move its disks.
+/// Returns the instance with its new name, and the steps that rename its disks.
 fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
     let mut new = Instance { name: name.clone(), ..old.clone() };
     let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, (&old.name, name)));
@@ -92,7 +93,7 @@ impl LogicalUnit for InstanceRename {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        // Its own name only runs the script again, as in Ganeti.
+        // As in Ganeti, renaming an instance to its current name only reruns the script.
         if state.instance_by_name(&self.new_name).is_some_and(|it| it.uuid != instance.uuid) {
             let text = format!("Instance '{}' is already in the cluster", self.new_name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_SHUTDOWN (rows O37, C74, I6).
+//! OP_INSTANCE_SHUTDOWN: stops an instance.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,14 +16,13 @@ use crate::steps::guest;
 use crate::steps::guest::Stray;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the shutdown.
     instance: Instance,
-    /// Whether its node is offline, and only the wanted state is to be set.
+    /// Whether the primary node is offline, so that only the admin state is set.
     offline: bool,
-    /// What runs of it on other nodes.
+    /// The instance's guests on nodes other than the primary.
     strays: Vec<Stray>,
 }
 
@@ -85,7 +84,7 @@ impl LogicalUnit for InstanceShutdown {
     }
 }
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's message, including its log prefix.
 const NODE_OFFLINE: &str = " - INFO: Primary node offline, marked instance as stopped";
 
 #[cfg(test)]

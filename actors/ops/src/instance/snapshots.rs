@@ -1,7 +1,7 @@
-//! What the opcodes on snapshots share, and what snapshots forbid other opcodes.
+//! Helpers for the snapshot opcodes, and the check that protects snapshots from other opcodes.
 //!
-//! A snapshot is in the configuration from before its storage is made until after that is gone, so
-//! an interrupted job leaves nothing that is not listed.
+//! A snapshot is added to the configuration before its storage is created, and removed after its
+//! storage is deleted. An interrupted job therefore never leaves unlisted storage behind.
 
 use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{some_names, wrong_state};
 
-/// An instance as it was, and the snapshot that an opcode is about.
+/// The plan of a snapshot opcode: the instance before the change, and the snapshot concerned.
 #[derive(Serialize, Deserialize)]
 pub struct Subject {
     pub(crate) instance: Instance,
@@ -42,7 +42,8 @@ impl Subject {
         Act::call(instance.primary, call)
     }
 
-    /// Records the snapshot like this, or forgets it.
+    /// Returns the step that stores `updated` in the configuration, or removes the snapshot from it
+    /// if `updated` is `None`.
     pub(crate) fn record(&self, as_it_is: Option<Snapshot>) -> Step {
         let mut all = self.instance.snapshots.clone();
         let at = all.iter().position(|it| it.uuid == self.snapshot.uuid);
@@ -59,7 +60,8 @@ impl Subject {
     }
 }
 
-/// These disks are to be removed or replaced, which their snapshots would not survive.
+/// Fails with `WrongState` if any of `disks` has a snapshot, which removing or replacing the disk
+/// would destroy.
 pub(crate) fn check_none<'a>(
     instance: &Instance,
     disks: impl IntoIterator<Item = &'a Disk>,

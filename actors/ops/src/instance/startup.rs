@@ -1,4 +1,4 @@
-//! OP_INSTANCE_STARTUP (rows O36, C75, I5).
+//! OP_INSTANCE_STARTUP: starts an instance.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
@@ -19,25 +19,24 @@ use crate::steps::mirror::Replicas;
 use crate::steps::{fence, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The guest under its new epoch.
+    /// The guest, with its new epoch.
     spec: GuestSpec,
     node: Node,
-    /// The serial that was read.
+    /// The instance's serial at the time of the check.
     serial: Serial,
-    /// Whether it runs already: then only the wanted state is set, if it has to be.
+    /// Whether the guest is already running, so that at most the admin state has to be set.
     runs: bool,
-    /// Whether it runs and executes nothing: it was left before its first instruction, or stopped.
+    /// Whether the guest is paused, either since its start or later.
     paused: bool,
-    /// Whether its last guest has ended by itself and is still held.
+    /// Whether the previous guest has exited on its own and has not been cleaned up.
     ended: bool,
-    /// Whether the wanted state was `up` already.
+    /// Whether the admin state was already `up`.
     is_up: bool,
-    /// Whether its node is offline, and only the wanted state is to be set.
+    /// Whether the primary node is offline, so that only the admin state is set.
     offline: bool,
-    /// Where the secondary replicas of its disks are to follow.
+    /// The secondary replicas to activate.
     secondary: Option<Replicas>,
     /// Steps that remove what a migration left on other nodes.
     leftovers: Vec<Step>,
@@ -46,7 +45,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Nothing is done on any node.
+    /// Returns a plan that does nothing on any node.
     fn only_in_the_log(spec: GuestSpec, instance: &Instance, node: &Node) -> Self {
         Self {
             spec,
@@ -177,7 +176,7 @@ impl LogicalUnit for InstanceStartup {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
         steps.extend(plan.fences.iter().cloned());
-        // Before the new epoch, which would say that a guest may have used the new space.
+        // This must precede the new epoch, which implies that a guest may have used the new space.
         let growths = plan.growths.steps(done);
         let begin = ConfigDelta::InstanceChange {
             instance: plan.spec.instance,
@@ -195,15 +194,15 @@ impl LogicalUnit for InstanceStartup {
     }
 }
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's message, including its log prefix.
 const NODE_OFFLINE: &str = " - INFO: Primary node offline, marked instance as started";
 
-/// Whether somebody has decided meanwhile that it is not to run: then nothing is done.
+/// Whether the start is conditional and the instance is no longer marked up. Nothing is done then.
 fn is_unwanted(op: &InstanceStartup, instance: &Instance) -> bool {
     op.if_wanted && instance.admin_state != AdminState::Up
 }
 
-/// Whether its node is offline and that is to be ignored.
+/// Whether the primary node is offline and the opcode ignores offline nodes.
 fn only_marks(
     op: &InstanceStartup,
     state: &ClusterState,
@@ -212,7 +211,7 @@ fn only_marks(
     Ok(op.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline)
 }
 
-/// Values that no guest has, whatever the others are.
+/// Fails with `WrongInput` if a memory size or the vCPU count is 0.
 fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
     let zero = [("maxmem", be.maxmem), ("minmem", be.minmem), ("vcpus", be.vcpus)]
         .into_iter()
@@ -226,7 +225,7 @@ fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
     }
 }
 
-/// The instance with what is different this once.
+/// Returns the instance with the opcode's temporary parameters applied.
 fn for_this_run(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
     let mut for_now = instance.clone();
     op.hvparams.put_into(&mut for_now.hvparams).map_err(|error| guest::refused(&error))?;

@@ -1,7 +1,8 @@
-//! Decides what a cluster adds when another one is merged into it (row C258). It is pure.
+//! Plans the merge of another cluster into this one, without any I/O.
 //!
-//! Everything that could stop the merge later must be a conflict here, because the old cluster ends
-//! after the dry run. The command stops the guests and moves the nodes.
+//! Anything that could stop the merge later must be reported as a conflict here, because the other
+//! cluster is shut down for good after the dry run. The merge command itself stops the guests and
+//! moves the nodes.
 
 mod objects;
 mod settings;
@@ -18,10 +19,10 @@ use gantry_model::units::Timestamp;
 use crate::projection;
 use crate::steps::guest;
 
-/// Room in the log entry for what is around the changes.
+/// Space reserved in the log entry for everything except the changes.
 const ENVELOPE_BYTES: usize = 64 * 1024;
 
-/// What another cluster would take over from this one.
+/// Returns everything that another cluster would take over from this one.
 pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
     fn all<'a, T: Clone + 'a>(objects: impl Iterator<Item = &'a std::sync::Arc<T>>) -> Vec<T> {
         objects.map(|it| T::clone(it)).collect()
@@ -47,14 +48,15 @@ pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
 /// A merge that is being planned.
 struct Draft<'a> {
     asked: &'a Merge,
-    /// With the changes so far.
+    /// The cluster state with the changes so far applied.
     state: ClusterState,
     deltas: Vec<ConfigDelta>,
     report: MergeReport,
     at: Timestamp,
 }
 
-/// The changes are only valid if the report has no conflict.
+/// Returns the merge report and the configuration changes. The changes are valid only if the report
+/// has no conflicts.
 pub fn plan(
     state: &ClusterState,
     asked: &Merge,
@@ -117,7 +119,8 @@ impl Draft<'_> {
         }
     }
 
-    /// A default that the clusters do not share.
+    /// Reports a default that differs between the clusters: as a conflict in strict mode, otherwise
+    /// as a warning.
     fn differs(&mut self, text: String) {
         if self.asked.is_strict {
             self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
@@ -128,7 +131,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds a change, unless the log would refuse it; `advice` then says what helps.
+    /// Adds a change. If the state machine would reject it, reports a conflict with `advice`.
     fn add(&mut self, delta: ConfigDelta, advice: &str) {
         match projection::change(&mut self.state, &Act::change(delta.clone()), self.at) {
             Ok(()) => self.deltas.push(delta),

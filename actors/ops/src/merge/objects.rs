@@ -1,6 +1,6 @@
-//! The networks, groups, nodes, images, instances and disks of a cluster that is merged.
+//! Merges the other cluster's networks, groups, nodes, images, instances and disks.
 //!
-//! They keep their ids, which are in the names of their disks and files.
+//! The objects keep their ids, because the names of their disks and files contain them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use super::Draft;
 use super::settings::differences;
 use crate::check_addresses;
 
-/// The ids that objects have after the merge.
+/// Maps an object's id in the other cluster to its id after the merge.
 type Ids<T> = BTreeMap<T, T>;
 
 impl Draft<'_> {
@@ -36,7 +36,7 @@ impl Draft<'_> {
         for node in &holdings.nodes {
             self.node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
         }
-        // Everything on a refused node or network would be refused too, and hide the reason.
+        // If a node or network was rejected, everything on it would be too, and hide the cause.
         let are_placed = self.report.conflicts.len() == n_conflicts;
         for image in holdings.cluster.images.iter().filter(|_| are_placed) {
             let delta = ConfigDelta::Image(ImageChange::Add(Box::new(image.clone())));
@@ -60,7 +60,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Networks with the same name and addresses become one, so that no address is given twice.
+    /// Adds a network. Networks with the same name and addresses are combined, so that no address
+    /// is assigned twice.
     fn network(&mut self, theirs: &Network) -> NetworkUuid {
         let mut all = self.state.networks.values();
         let addresses = |it: &Network| (it.subnet, it.gateway, it.subnet6, it.gateway6);
@@ -110,7 +111,7 @@ impl Draft<'_> {
         let name = &ours.name;
         let group = ours.uuid;
         let Some(cluster) = self.state.cluster.clone() else { return };
-        // What the nodes inherit counts, not which level sets it.
+        // Compare the values that nodes inherit, whichever level sets them.
         let [own, other] = [ours, &theirs].map(|it| {
             let inherited = Defaults { cluster: &cluster, group: Some(it) };
             let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
@@ -176,7 +177,7 @@ impl Draft<'_> {
         self.add(ConfigDelta::NodeAdd(Box::new(node)), "remove one of them");
     }
 
-    /// Whether nothing is wrong with the instance itself.
+    /// Returns whether the instance can be merged, and reports a conflict if not.
     fn check_instance(&mut self, instance: &Instance) -> bool {
         let name = &instance.name;
         let text = if self.state.instance_names.contains_key(name) {
@@ -190,7 +191,8 @@ impl Draft<'_> {
         false
     }
 
-    /// It stays stopped, so that the watcher does not start it before its secondary node is here.
+    /// Adds an instance, marked down so that the watcher does not start it before its secondary
+    /// node has joined.
     fn instance(
         &mut self,
         mut instance: Instance,
@@ -218,8 +220,8 @@ fn tagged(own: &[String], pending: &String, more: Option<&String>) -> Vec<String
     sorted_tags(&Vec::from_iter(own.iter().chain([pending]).chain(more).cloned()))
 }
 
-/// Both clusters have taken their ports from the same range. Only those that collide change; if
-/// none is free, they stay, and the log's own check reports it.
+/// Reassigns ports that collide, since both clusters allocate from the same range. If no port is
+/// free, the old one is kept and the state machine's own check reports the collision.
 struct Ports {
     ours: BTreeSet<u16>,
     free: BTreeSet<u16>,
@@ -240,7 +242,8 @@ impl Ports {
         self.free.pop_first()
     }
 
-    /// DRBD's metadata knows neither the port nor the minor, and the disk is not active.
+    /// Gives a DRBD disk a new port and minor if its port collides. This is safe because DRBD's
+    /// metadata stores neither, and the disk is not active.
     fn renumber(&mut self, disk: &mut Disk) {
         if let Some(link) = disk.location.link_mut()
             && link.ports().any(|port| self.ours.contains(&port))

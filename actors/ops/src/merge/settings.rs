@@ -1,4 +1,4 @@
-//! Compares the settings of two clusters, and takes over those that belong to no object.
+//! Compares the settings of two clusters and merges the cluster-wide ones.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl Draft<'_> {
             }
             _ => {}
         }
-        // Its instances may need them, and this cluster has no value of its own.
+        // The other cluster's instances may need OS parameters for which this cluster has no value.
         for (os, parameters) in &other.os.parameters {
             own.os.parameters.entry(os.clone()).or_insert_with(|| parameters.clone());
         }
@@ -60,7 +60,7 @@ impl Draft<'_> {
         }
     }
 
-    /// What its instances and disks cannot do without.
+    /// Checks that this cluster supports the hypervisors and storage that the other one uses.
     fn needs(&mut self, ours: &Cluster) {
         let holdings = &self.asked.holdings;
         let instances = holdings.instances.iter();
@@ -77,7 +77,7 @@ impl Draft<'_> {
         let used: BTreeSet<_> = instances.map(|it| it.disk_template).chain(detached).collect();
         for template in used {
             if template.features().pool_has_owner {
-                // A shared directory has the marker of one cluster, so ours is another one.
+                // A shared directory is marked with its owning cluster, so ours cannot be the same.
                 let text = "it has disks in its shared directory, which this cluster does not \
                             use; move those instances first, with `gnt-backup move`";
                 self.conflict(text.to_owned());
@@ -122,12 +122,12 @@ impl Draft<'_> {
     }
 }
 
-/// What decides which backups a repository can read, and keeps.
+/// Returns the settings that determine which backups a repository can read and retains.
 fn content(repository: &Repository) -> impl PartialEq {
     (&repository.place, &repository.key, &repository.credentials, &repository.keep)
 }
 
-/// Where the nodes keep disks of a template.
+/// Returns the setting that says where nodes store disks of this template, as JSON.
 fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
     match template.features().pool_setting {
         Some(setting) => json!({ setting: (template.rules().pool)(cluster) }),
@@ -135,7 +135,8 @@ fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
     }
 }
 
-/// What instances and nodes inherit from `cluster`, for the hypervisors and templates of both.
+/// Returns the defaults that instances and nodes inherit from `cluster`, limited to the hypervisors
+/// and disk templates that both clusters enable.
 fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
     let settings = &cluster.settings;
     let mut hvparams = json!({});
@@ -150,7 +151,7 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
         diskparams[template.as_str()] = settings.diskparams.filled_json(template.as_str());
     }
     let mut policy = json!(cluster.policy);
-    // It follows the enabled templates, which may differ.
+    // This list follows the enabled templates, which may differ.
     policy["disk_templates"].take();
     json!({
         "ipolicy": policy,
@@ -169,7 +170,7 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
     })
 }
 
-/// One sentence for each value that differs; `path` names the two documents.
+/// Returns one sentence for each value that differs. `path` prefixes the keys in these sentences.
 pub(super) fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<String> {
     let (Value::Object(own), Value::Object(other)) = (ours, theirs) else {
         let differs = || format!("{path} is {ours} here and {theirs} there");

@@ -1,4 +1,4 @@
-//! What a merge adds and refuses. The other cluster has the nodes 4 and 5, and the instance `db1`.
+//! Tests of merge planning. The other cluster has nodes 4 and 5 and the instance `db1`.
 
 use gantry_model::config::backups::{Repository, RepositoryChange};
 use gantry_model::config::disks::{DiskLocation, DrbdLink};
@@ -71,7 +71,7 @@ fn nodes_arrive_offline_and_instances_stopped() {
 fn groups_of_one_name_can_become_one() {
     let rig = Rig::new();
     let mut asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
-    // That is the default.
+    // This equals the default, so it is not a conflict.
     asked.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
     let state = merged(rig, &asked);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
@@ -147,7 +147,7 @@ fn a_repository_with_another_key_is_a_conflict() {
     assert_eq!(plan(&rig.state, &asked, NOW).expect("planned").0.conflicts.len(), 1);
 }
 
-/// Why the cluster with `web1` refuses to end after this has happened.
+/// Applies `change`, then tries to hand over the cluster with `web1`. Returns the error, if any.
 fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
     let mut rig = with_web1(instance());
     let before = rig.state.revision;

@@ -1,4 +1,4 @@
-//! OP_NETWORK_ADD (rows O71, X110).
+//! OP_NETWORK_ADD: adds a network.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -19,7 +19,7 @@ fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
     let mut reserved = AddressSet::default();
     pools.extend(op.add_pools.iter().copied());
     reserved.extend(op.add_reserved_ips.iter().copied());
-    // The network and broadcast addresses. As in Ganeti, an operator can release them.
+    // Reserve the network and broadcast addresses. As in Ganeti, an operator can release them.
     reserved.extend(op.network.iter().flat_map(|net| [net.range().first(), net.range().last()]));
     Network {
         uuid,
@@ -39,7 +39,7 @@ fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
 }
 
 impl LogicalUnit for NetworkAdd {
-    /// The network to be.
+    /// The new network.
     type Plan = Network;
 
     fn arguments(&self) -> Result<(), Fault> {
@@ -48,7 +48,7 @@ impl LogicalUnit for NetworkAdd {
         network(self, NetworkUuid(uuid::Uuid::nil()), Timestamp(0)).check().map_err(wrong_input)
     }
 
-    /// None: the log refuses a second network of the same name.
+    /// No object lock is needed, because the state machine rejects a duplicate network name.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         Ok(one_stage([]))
     }

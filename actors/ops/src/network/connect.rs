@@ -1,4 +1,4 @@
-//! OP_NETWORK_CONNECT (rows O75, X113).
+//! OP_NETWORK_CONNECT: connects a network to a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

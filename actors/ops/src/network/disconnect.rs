@@ -1,4 +1,4 @@
-//! OP_NETWORK_DISCONNECT (rows O76, X114).
+//! OP_NETWORK_DISCONNECT: disconnects a network from a node group.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -17,7 +17,8 @@ use crate::{
 impl LogicalUnit for NetworkDisconnect {
     type Plan = Connection;
 
-    /// The nodes too: an instance that is created on one, or moves there, may need the network.
+    /// Also locks the group's nodes, because an instance that is being created on or moved to one
+    /// of them may need the network.
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let group = Connection::find(state, &self.network_name, &self.group_name)?.group.uuid;
         Ok(match stage {

@@ -1,4 +1,4 @@
-//! Units on networks, and what they share.
+//! Logical units for networks, and their shared helpers.
 
 mod add;
 mod connect;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Hook, HookEnv, HookObject, group, log_entry, one_stage};
 
-/// The network alone.
+/// Returns a stage that locks only the network.
 fn lock(state: &ClusterState, name: &NetworkName) -> Result<LockStage, Fault> {
     Ok(one_stage([(LockName::network(state.find_network(name)?.uuid), LockMode::Exclusive)]))
 }
@@ -40,25 +40,25 @@ fn hook_env(network: &Network) -> HookEnv {
     HookEnv::about(&network.name).with_network("", network)
 }
 
-/// Stores a network that had the serial `expected`.
+/// Returns the step that stores a network. `expected` is its old serial, or `None` if it is new.
 fn store(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
     let set = ConfigDelta::NetworkSet { expected, network: Box::new(network.clone()) };
     Step::new(format!("{verb} network {}", network.name), Act::change(set))
 }
 
-/// What was decided about the connection of a group to a network.
+/// The plan for connecting a network to a node group, or disconnecting it.
 #[derive(Serialize, Deserialize)]
 pub struct Connection {
     network: Network,
     group: NodeGroup,
-    /// As it is to be; `None` is no connection.
+    /// The new connection parameters, or `None` for no connection.
     params: Option<NicParams>,
-    /// For the job's log.
+    /// Lines for the job log.
     lines: Vec<String>,
 }
 
 impl Connection {
-    /// As it is now.
+    /// Looks up the current connection.
     fn find(state: &ClusterState, network: &NetworkName, group: &GroupName) -> Result<Self, Fault> {
         let network = state.find_network(network)?.as_ref().clone();
         let group = group::find(state, group)?.clone();
@@ -66,7 +66,7 @@ impl Connection {
         Ok(Self { network, group, params, lines: Vec::new() })
     }
 
-    /// On the nodes of the group.
+    /// Returns a hook that runs on the group's nodes.
     fn hook(name: &'static str, state: &ClusterState, group: &GroupName) -> Option<Hook> {
         let nodes = state.nodes_in(group::find(state, group).ok()?.uuid).map(|node| node.uuid);
         Some(Hook::on(name, HookObject::Network, nodes.collect()))

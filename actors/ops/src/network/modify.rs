@@ -1,4 +1,4 @@
-//! OP_NETWORK_SET_PARAMS (rows O74, X115).
+//! OP_NETWORK_SET_PARAMS: modifies a network.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::Facts;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, wrong_input, wrong_state};
 
 impl LogicalUnit for NetworkSetParams {
-    /// The network as it is to be, with its old serial.
+    /// The modified network, with its old serial.
     type Plan = Network;
 
     fn arguments(&self) -> Result<(), Fault> {

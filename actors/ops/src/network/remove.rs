@@ -1,4 +1,4 @@
-//! OP_NETWORK_REMOVE (rows O72, X111).
+//! OP_NETWORK_REMOVE: removes a network.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_NETWORK_RENAME (rows O73, X112).
+//! OP_NETWORK_RENAME: renames a network.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -11,7 +11,7 @@ use gantry_model::rpc::facts::Facts;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
 impl LogicalUnit for NetworkRename {
-    /// The network as it was.
+    /// The network before the rename.
     type Plan = Network;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -23,7 +23,7 @@ impl LogicalUnit for NetworkRename {
         Ok(state.find_network(&self.network_name)?.as_ref().clone())
     }
 
-    /// On the master and on the nodes of all connected groups.
+    /// The hook runs on the master and on the nodes of all connected groups.
     fn hook(&self, state: &ClusterState, _plan: Option<&Network>) -> Option<Hook> {
         let groups = state.groups_on(state.find_network(&self.network_name).ok()?.uuid);
         let nodes = groups.flat_map(|group| state.nodes_in(group.uuid)).map(|node| node.uuid);

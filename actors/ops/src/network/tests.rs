@@ -1,4 +1,4 @@
-//! Which addresses interfaces get, and which changes of networks are refused.
+//! Tests of the network opcodes and of address allocation.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};

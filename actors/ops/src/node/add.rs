@@ -1,4 +1,4 @@
-//! OP_NODE_ADD (rows O22, C106): a node has presented its join token.
+//! OP_NODE_ADD: adds a node that has presented its join token.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,12 +21,11 @@ mod again;
 
 use self::again::Again;
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The node; `None` if it is a member already: by this very key, or because it comes again.
+    /// The new node. `None` if it has already joined with this key, or is being re-added.
     node: Option<Node>,
-    /// A node that comes again.
+    /// The plan for re-adding an existing node.
     again: Option<Again>,
 }
 
@@ -89,8 +88,7 @@ impl LogicalUnit for NodeAdd {
         Ok(Plan { node: Some(node), again: None })
     }
 
-    /// Not on the node itself: it becomes a member with the end of this, and cannot be reached
-    /// before.
+    /// The hook does not run on the new node, which cannot be reached until it is a member.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let others = state.nodes.keys().copied().filter(|node| *node != self.node_uuid);
         Some(Hook::on("node-add", HookObject::Node, others.collect()))
@@ -123,10 +121,11 @@ impl LogicalUnit for NodeAdd {
     }
 }
 
-/// Whether a node may be like that, as far as it is known before the node comes. Gives its group.
+/// Validates a new node's join options as far as possible before the node connects, and returns
+/// its node group.
 ///
-/// Asked when the token is made, so that whoever adds the node learns it at once, and again when
-/// the node comes, because the cluster may have changed meanwhile.
+/// It is called when the token is issued, so that the operator sees errors immediately, and again
+/// when the node joins, because the cluster may have changed in the meantime.
 pub fn check_terms(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     terms.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
@@ -150,7 +149,7 @@ pub fn check_terms(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid,
     }
 }
 
-/// Ganeti wants all nodes alike, and says so.
+/// Ganeti's message. Either all nodes have a secondary IP or none does.
 const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
 
 fn group_of(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
@@ -186,9 +185,9 @@ fn conflict(node: &Node) -> Fault {
     Fault::new(FaultCode::ResourceNotUnique, text)
 }
 
-/// Whether a text can be where a daemon is reached.
+/// Checks that `address` has the form `host:port` and can identify a node's daemon.
 pub(super) fn check_address(address: &str) -> Result<(), Fault> {
-    // Debian gives 127.0.1.1 to every host's own name.
+    // Debian resolves every host's own name to 127.0.1.1.
     let is_anybodys = |ip: IpAddr| ip.is_unspecified() || ip == IpAddr::from([127, 0, 1, 1]);
     match address.rsplit_once(':') {
         Some((host, _)) if host.parse().is_ok_and(is_anybodys) => {
@@ -205,8 +204,8 @@ pub(super) fn check_address(address: &str) -> Result<(), Fault> {
     }
 }
 
-/// That no other node has an address of this one. Several may share a host: nodes of a trial run on
-/// one machine, with a port each.
+/// Checks that no other node uses this node's address. Nodes may share a host if their ports
+/// differ, as in a demo cluster on one machine.
 pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     let primary: Option<IpAddr> = new.host().parse().ok();
     let taken = |node: &&Arc<Node>| {
@@ -216,13 +215,13 @@ pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fa
     others.find(taken).map_or(Ok(()), |node| Err(conflict(node)))
 }
 
-/// The addresses of a node that has come.
+/// Checks the addresses of a joining node.
 pub(crate) fn check_addresses(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     check_not_taken(state, new)?;
     check_secondary(state, new)
 }
 
-/// That a new node has a second address if the others do.
+/// Checks that a new node has a secondary IP if and only if the master has one.
 fn check_secondary(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     let text = match (master_has_secondary(state), new.own_secondary_ip().is_some()) {
         (false, true) => "The master has no secondary ip but the new node has one",

@@ -1,4 +1,4 @@
-//! What units share that ask nodes for a list and change nothing.
+//! Helpers for logical units that only list something on nodes.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use gantry_model::units::Millis;
 
 use crate::one_stage;
 
-/// The nodes that are asked, in the order of their names.
+/// The nodes to query, sorted by name.
 pub(crate) struct Asked<'a>(Vec<&'a Arc<Node>>);
 
 impl<'a> Asked<'a> {
-    /// The named ones, or all. One that is offline is not asked.
+    /// Selects the named nodes, or all nodes if `names` is empty. Offline nodes are skipped.
     pub(crate) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
         let named = |name: &NodeName| {
             state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
@@ -44,7 +44,7 @@ impl<'a> Asked<'a> {
         self.0.iter().map(|node| (node.uuid, query.clone())).collect()
     }
 
-    /// What they have said, and a line for each that could not.
+    /// Returns the nodes' answers, and a warning for each node that failed to answer.
     pub(crate) fn answers<'f, T>(
         &self,
         facts: &'f Facts,
@@ -73,7 +73,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// A step that only says these lines; none if there is nothing to say.
+/// Returns a step that only logs `lines`, or no step if there are none.
 pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
     if lines.is_empty() {
         return Vec::new();
@@ -82,7 +82,7 @@ pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
     vec![Step::new("report the nodes that did not answer", nothing).says(lines.join("\n"))]
 }
 
-/// Refuses columns that there are not.
+/// Fails with `WrongInput` if a requested output field is unknown.
 pub(crate) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Fault> {
     let unknown: Vec<&str> =
         wanted.iter().map(String::as_str).filter(|field| !known.contains(field)).collect();
@@ -93,7 +93,7 @@ pub(crate) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Faul
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
-/// A node that can be told to do something.
+/// Looks up a node. Fails with `UnknownEntity` if there is none, or `WrongState` if it is offline.
 pub(crate) fn usable<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Arc<Node>, Fault> {
     let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
     if node.offline {

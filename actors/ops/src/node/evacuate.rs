@@ -1,7 +1,7 @@
-//! OP_NODE_EVACUATE (rows O30, S144 to S148).
+//! OP_NODE_EVACUATE: moves instances off a node.
 //!
-//! A migration leaves the secondary replicas on the node. So a complete evacuation moves the
-//! guests, and submits another evacuation for the replicas, which waits for these moves.
+//! A migration leaves a secondary replica on the node. A full evacuation therefore moves the guests
+//! and submits a second evacuation for the replicas, which waits for those moves.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -33,7 +33,7 @@ fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>
     Ok(Leaving { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
 }
 
-/// All secondary replicas go to the node that is named.
+/// Plans moving all secondary replicas to the node `target`.
 fn to_one_node(
     state: &ClusterState,
     leaving: Leaving<'_>,
@@ -53,7 +53,7 @@ fn to_one_node(
     Ok(plan)
 }
 
-/// The second half of a complete evacuation, if the node has or will have secondary replicas.
+/// Adds the second phase of a full evacuation, if the node has or will have secondary replicas.
 fn add_replicas(
     op: &NodeEvacuate,
     state: &ClusterState,

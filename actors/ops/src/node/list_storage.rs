@@ -1,5 +1,4 @@
-//! OP_NODE_QUERY_STORAGE (rows O24, C118, S155, S156): where nodes keep disks, and what is free
-//! there.
+//! OP_NODE_QUERY_STORAGE: lists the nodes' storage units and their free space.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::nice_key;
@@ -18,16 +17,16 @@ use super::asked::{Asked, check_fields, warnings};
 use crate::LogicalUnit;
 use crate::steps::guest;
 
-/// What was found.
+/// The storage units that the nodes reported.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     kind: StorageKind,
     units: Vec<(NodeName, StorageUnit)>,
-    /// Nodes that could not be asked, and why.
+    /// A warning for each node that failed to answer.
     silent: Vec<String>,
 }
 
-/// The kind that was asked for, or that of the cluster's default template.
+/// Returns the requested storage type, or the type of the cluster's default disk template.
 fn kind(op: &NodeQueryStorage, state: &ClusterState) -> Result<StorageKind, Fault> {
     let cluster = guest::cluster(state)?;
     let default = || cluster.enabled_disk_templates.first().copied();

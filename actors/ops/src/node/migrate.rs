@@ -1,5 +1,6 @@
-//! OP_NODE_MIGRATE (rows O29, X104). Unlike an evacuation, it moves the instances that can move
-//! even if others cannot.
+//! OP_NODE_MIGRATE: migrates a node's primary instances.
+//!
+//! Unlike an evacuation, it moves every instance that can move, even if others cannot.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

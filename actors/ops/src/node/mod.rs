@@ -1,4 +1,4 @@
-//! Units on nodes.
+//! Logical units for nodes.
 
 mod add;
 pub(super) mod asked;
@@ -23,7 +23,7 @@ use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
 pub(crate) use promoted::Promoted;
 
-/// A node by its name.
+/// Looks up a node by name. Fails with `UnknownEntity` if there is none.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {
     state.node_by_name(name).map(AsRef::as_ref).ok_or_else(|| not_known("Node", name.as_str()))
 }

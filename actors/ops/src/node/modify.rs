@@ -1,8 +1,8 @@
-//! OP_NODE_SET_PARAMS (rows O27, C113, P30 to P39): flags, addresses and parameters of a node.
+//! OP_NODE_SET_PARAMS: changes a node's flags, addresses and parameters.
 //!
-//! What becomes of the log when a node is a candidate, or none any more, is the leader's business
-//! ([`gantry_master::reconcilers::membership`]). The opcode waits for it, so that the operator knows when the node
-//! may be switched off.
+//! When a node is promoted or demoted, the master's membership reconciler updates the Raft
+//! membership. The opcode waits for that, so that the operator knows when the node can be switched
+//! off.
 
 mod returned;
 mod role;
@@ -33,24 +33,23 @@ use super::promoted::{self, Promoted};
 use crate::steps::parameters::merged_states;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, need, one_stage};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,
     serial: Serial,
     change: NodeChange,
     promoted: Promoted,
-    /// Whether its part in the log changes.
+    /// Whether the node joins or leaves the Raft membership.
     awaits: bool,
-    /// Whether it has one afterwards.
+    /// Whether the node is a Raft member afterwards.
     holds: bool,
-    /// Whether it was offline. It may then still have the role that it had before.
+    /// Whether the node comes back online. It may then still be acting in its earlier role.
     returns: bool,
-    /// For the job's log.
+    /// Lines for the job log.
     lines: Vec<String>,
-    /// Names and values of what changes, as the command prints them.
+    /// The names and new values of the changed items, as the command prints them.
     result: Vec<(String, String)>,
-    /// Guests that end before the node is used again.
+    /// Stale guests that are stopped before the node is used again.
     old_guests: Vec<OldGuest>,
 }
 
@@ -63,7 +62,7 @@ impl LogicalUnit for NodeSetParams {
         if self.changes_nothing() {
             return refuse("Please pass at least one modification".into());
         }
-        // Ganeti counts the two capabilities too, and so refuses what its remote API shows (X26).
+        // Ganeti also counts the two capability flags, and so rejects what its own RAPI returns.
         let flags = [self.offline, self.master_candidate, self.drained];
         if flags.into_iter().filter(|flag| *flag == Some(true)).count() > 1 {
             return refuse("Can't set the node into more than one state at the same time".into());
@@ -81,7 +80,7 @@ impl LogicalUnit for NodeSetParams {
         check_states(hv_state, self.disk_state.as_ref().unwrap_or(&none)).map_err(wrong)
     }
 
-    /// All nodes where another may become a candidate: its flags change too.
+    /// Locks all nodes if another one may be promoted, because its flags then change too.
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let node = find(self, state)?;
         let levels = if self.auto_promote && might_demote(self) {
@@ -95,7 +94,7 @@ impl LogicalUnit for NodeSetParams {
         Ok(one_stage(beside.chain(nodes)))
     }
 
-    /// A node that comes back must be there (P35); one that goes out of use should run nothing.
+    /// A node that comes back online must answer, and one that goes offline should run no guests.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let node = find(self, state)?;
         let case = Case { op: self, state, node };
@@ -171,8 +170,8 @@ impl LogicalUnit for NodeSetParams {
         })
     }
 
-    /// A node has no say in what takes it out of use or takes rights from it, which Ganeti asks it
-    /// about: one that is broken, or in the wrong hands, could not be got rid of.
+    /// Unlike in Ganeti, a node's pre-hooks cannot veto a change that demotes it or takes it out of
+    /// service. Otherwise a broken or compromised node could never be shut out.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let node = find(self, state).ok()?.uuid;
         let is_asked = !might_demote(self) && self.vm_capable != Some(false);
@@ -232,7 +231,7 @@ fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault
         secondary_ip: op.secondary_ip,
         ndparams: ndparams.transpose().map_err(crate::wrong_input)?,
         hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
-        // A node that comes back has answered, so it has power.
+        // A node that comes back online has answered, so it is powered on.
         powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
         disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
         witness: op.witness,
@@ -244,7 +243,7 @@ fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fau
     found.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
 }
 
-/// What Ganeti answers: flags and addresses that were set, and the flags of roles that differ.
+/// Returns Ganeti's result: the flags and addresses that were set, and the role flags that changed.
 fn shown(op: &NodeSetParams, old: NodeRole, new: NodeRole) -> Vec<(String, String)> {
     let python = |flag| if flag { "True" } else { "False" };
     let mut shown = Vec::new();

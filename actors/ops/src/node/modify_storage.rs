@@ -1,4 +1,4 @@
-//! OP_NODE_MODIFY_STORAGE (rows C119, S158): whether LVM may put new data on a device.
+//! OP_NODE_MODIFY_STORAGE: sets whether LVM may allocate new data on a physical volume.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::asked::usable;
 use crate::{LogicalUnit, one_stage};
 
-/// The only thing that can be changed.
+/// The only field that can be changed.
 const ALLOCATABLE: &str = "allocatable";
 
-/// What was decided.
+/// The node that has the device.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,

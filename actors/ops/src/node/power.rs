@@ -1,10 +1,10 @@
-//! OP_OOB_COMMAND (rows O19, C115, C124, P38, X201): the power and the health of machines, by the
-//! helper of the site.
+//! OP_OOB_COMMAND: controls the power of nodes and queries their health through the out-of-band
+//! helper program (see ganeti(7), `oob_program`).
 //!
-//! The helper runs on the master, one machine after the other in the order of their names. One that
-//! cannot be asked does not keep others from it; the answer says of each how it went. The power
-//! that was switched is noted. Deliberately absent: taking a node out of use before it is switched
-//! off, which is an opcode of its own; only one that is proven dead goes with its power.
+//! The helper runs on the master, for one node at a time in name order. A failure on one node does
+//! not stop the others; the result has the outcome for each node. A change of the power state is
+//! recorded in the configuration. Marking a node offline before it is powered off is a separate
+//! opcode; only a confirmed power-off (`prove`) does both.
 
 use std::collections::BTreeSet;
 
@@ -27,18 +27,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LogicalUnit, one_stage};
 
-/// How often a machine that was switched off is looked at until it is off. With the pause between
-/// that is half a minute, longer than a shutdown by the button's grace takes; a machine that is on
-/// after it was not switched off. More only delays that insight.
+/// How many times the power status is polled to confirm a power-off. With the interval this gives
+/// about half a minute, which is longer than the grace period of the power button. A machine that
+/// is still on by then was not powered off, so a higher limit would only delay the error.
 const LOOKS_MAX: u32 = 10;
 
-/// Pause between two looks. Managements answer in about a second; lower keeps them busy.
+/// Time between two polls. A BMC answers in about a second; a shorter interval would keep it busy.
 const LOOK_PAUSE: Millis = Millis(3_000);
 
-/// What was decided.
+/// The machines to operate on, in order.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// Who runs the helper.
+    /// The node that runs the helper.
     master: NodeUuid,
     machines: Vec<Machine>,
 }
@@ -47,7 +47,7 @@ pub struct Plan {
 struct Machine {
     node: NodeUuid,
     name: NodeName,
-    /// Its helper, if it has one.
+    /// The out-of-band helper for this node, if it has one.
     program: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl LogicalUnit for OobCommand {
         Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
     }
 
-    /// Whether a machine is silent still: the job may have waited.
+    /// Checks that the nodes are still unreachable, because the job may have waited in the queue.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let asked = if self.prove { named(self, state)? } else { Vec::new() };
         Ok(asked.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
@@ -153,7 +153,7 @@ impl LogicalUnit for OobCommand {
     }
 }
 
-/// The nodes that are named, each once.
+/// Looks up the nodes that the opcode names, without duplicates.
 fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
     let mut seen = BTreeSet::new();
     let mut nodes = Vec::new();
@@ -166,7 +166,7 @@ fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, 
     Ok(nodes)
 }
 
-/// Whoever runs the helper cannot tell how it went.
+/// Rejects the command for the master, which runs the helper and could not report the outcome.
 fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
     let name = &master.name;
     let command = op.command;
@@ -181,7 +181,7 @@ fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
-/// Whether a machine may be taken for dead: it does not answer, and somebody else can say.
+/// Checks that a power-off can be confirmed: the node is unreachable and has an out-of-band helper.
 fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
     let name = &machine.name;
     let text = match facts.get(machine.node, &FactQuery::Node) {
@@ -194,20 +194,20 @@ fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// Most steps for one machine.
+/// The maximum number of steps for one machine.
 fn steps_of_one(op: &OobCommand) -> usize {
-    // The call, a note and a pause; a look has a pause as well.
+    // The call, the record of the power state and a delay. Each poll also has a delay.
     if op.prove { 2 + 2 * LOOKS_MAX as usize } else { 3 }
 }
 
-/// Goes over the machines as far as is known how it went: what comes next follows from that.
+/// Derives the steps from the journal, up to the first step that has no result yet.
 struct Walk<'a> {
     op: &'a OobCommand,
     master: NodeUuid,
     done: &'a [StepRecord],
-    /// Those that are done, and the next.
+    /// The finished steps, followed by the next one.
     steps: Vec<Step>,
-    /// Of the machines that are done with.
+    /// The outcome for each machine whose steps have all finished.
     told: Vec<OobOutcome>,
 }
 
@@ -222,7 +222,7 @@ impl<'a> Walk<'a> {
         walk
     }
 
-    /// `None` where the next step has not ended yet.
+    /// Adds the steps for one machine. Returns `None` if one of them has not finished yet.
     fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
         let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
         let told = self.ask(machine, program, self.op.command)?;
@@ -230,7 +230,7 @@ impl<'a> Walk<'a> {
         let (OobOutcome::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
             return Some(told);
         };
-        // What is proven dead is out of use with the same entry: nobody has to wait for a lock.
+        // The same log entry marks a confirmed node offline, so nothing has to wait for a lock.
         let role = self.op.prove.then_some(NodeRole::Offline);
         let change = Box::new(NodeChange { role, ..NodeChange::powered(powered) });
         let note =
@@ -248,8 +248,8 @@ impl<'a> Walk<'a> {
         Some(told)
     }
 
-    /// Its word counts, not that of who switched: many managements refuse to switch off what is
-    /// off.
+    /// Polls the power status until it is off. Only the status counts, not the result of the
+    /// power-off: many BMCs fail to power off a machine that is already off.
     fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
         for look in 0..LOOKS_MAX {
             if look > 0 {
@@ -282,7 +282,7 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Adds a step; how it has ended, if it has.
+    /// Adds a step and returns its result, if it has finished.
     fn step(&mut self, step: Step) -> Option<&'a StepResult> {
         let record = self.done.get(self.steps.len());
         self.steps.push(step);

@@ -1,6 +1,6 @@
-//! OP_NODE_POWERCYCLE (rows O28, H143): the last resort for a node that still answers but hangs.
+//! OP_NODE_POWERCYCLE: resets a node that hangs but still responds, as a last resort.
 //!
-//! It takes no lock on the node, because the jobs that hold those are probably stuck on it.
+//! It does not lock the node, because the jobs that hold the lock are probably stuck on that node.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,7 +16,7 @@ use super::find;
 use crate::{LogicalUnit, need, one_stage, wrong_input};
 
 impl LogicalUnit for NodePowercycle {
-    /// The node and its present boot.
+    /// The node and its current boot id.
     type Plan = (NodeUuid, Uuid);
     const UPDATES_CONFIG: bool = false;
 

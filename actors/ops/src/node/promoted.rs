@@ -1,5 +1,6 @@
-//! Nodes that become candidates because another is none any more, or because the pool is larger
-//! (row P32). Units on nodes and on the cluster use it; who is chosen is decided in the engine.
+//! Promotion of nodes to master candidates after a demotion or an increase of the pool size.
+//!
+//! Node and cluster opcodes share this code. The engine selects the nodes.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +12,18 @@ use gantry_model::jobs::steps::{Act, Step};
 use gantry_model::names::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// Which nodes. Part of plans.
+/// The nodes to promote, as stored in plans.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Promoted(Vec<(NodeUuid, NodeName)>);
 
 impl Promoted {
-    /// So that the pool is full without some nodes.
+    /// Selects the nodes that fill the candidate pool if the nodes in `except` do not count.
     pub(crate) fn without(state: &ClusterState, except: &BTreeSet<NodeUuid>) -> Self {
         let size = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
         Self::to_size(state, size, except)
     }
 
-    /// So that the pool has this size.
+    /// Selects the nodes that bring the pool to `size` if the nodes in `except` do not count.
     pub(crate) fn to_size(state: &ClusterState, size: u32, except: &BTreeSet<NodeUuid>) -> Self {
         let promoted = state.promotions(size, except);
         Self(promoted.iter().map(|node| (node.uuid, node.name.clone())).collect())
@@ -32,7 +33,7 @@ impl Promoted {
         self.0.is_empty()
     }
 
-    /// For the job's log.
+    /// The line for the job log, if any node is promoted.
     pub(crate) fn line(&self) -> Option<String> {
         let names: Vec<&str> = self.0.iter().map(|(_, name)| name.as_str()).collect();
         let text =
@@ -40,8 +41,8 @@ impl Promoted {
         (!names.is_empty()).then(text)
     }
 
-    /// A warning for the job's log if from now on the master votes alone. One node is removed, or
-    /// changes into `changed`.
+    /// A warning for the job log if the change makes the master the only voter. `node` is replaced
+    /// by `changed`, or removed if that is `None`.
     pub(crate) fn warning(
         &self,
         state: &ClusterState,
@@ -56,7 +57,7 @@ impl Promoted {
         is_new.then(|| text.to_owned())
     }
 
-    /// The changes of their flags.
+    /// The configuration changes that make the nodes candidates.
     pub(crate) fn deltas(&self) -> impl Iterator<Item = ConfigDelta> + '_ {
         self.0.iter().map(|(node, _)| ConfigDelta::NodeChange {
             node: *node,
@@ -65,7 +66,7 @@ impl Promoted {
         })
     }
 
-    /// Waiting until they hold the log.
+    /// The steps that wait until the nodes are Raft members.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Step> + '_ {
         self.0.iter().map(|(node, name)| await_holder(*node, name.as_str(), true))
     }
@@ -82,8 +83,8 @@ fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bo
     n_voters(candidates + usize::from(has_witness)) <= 1
 }
 
-/// Waits until a node holds the log, or does not. Where that takes too long the opcode ends with a
-/// warning: nothing is lost by it, the leader goes on.
+/// The step that waits until a node has become a Raft member, or has stopped being one. A timeout
+/// only causes a warning, because the leader keeps working on the membership change.
 pub(crate) fn await_holder(node: NodeUuid, name: &str, holds: bool) -> Step {
     let name = if holds {
         format!("replicate the log to node {name}")

@@ -1,4 +1,4 @@
-//! OP_NODE_REMOVE (rows O21, C116).
+//! OP_NODE_REMOVE: removes a node from the cluster.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use super::promoted::Promoted;
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
-/// What was decided.
+/// The node to remove, and the effects of its removal.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,
-    /// Who becomes a candidate in its place.
+    /// The nodes that become candidates in its place.
     promoted: Promoted,
-    /// For the job's log.
+    /// A warning for the job log.
     warning: Option<String>,
-    /// Detached disks that go with it, because it is offline.
+    /// Detached disks that are dropped because they exist only on the node and it is offline.
     lost: Vec<DiskUuid>,
 }
 
@@ -46,7 +46,7 @@ impl LogicalUnit for NodeRemove {
             let text = "Node is the master node, failover to another node is required";
             return refuse(text.into());
         }
-        // As Ganeti names the first of them.
+        // As in Ganeti, the error names only the first instance.
         let mut instances = state.instances.values().filter(|i| i.nodes().any(|n| n == node.uuid));
         if let Some(instance) = instances.next() {
             let text = format!(
@@ -77,8 +77,8 @@ impl LogicalUnit for NodeRemove {
         HookEnv::about(&self.node_name).set("NODE_NAME", &self.node_name)
     }
 
-    /// The node is told first, while the configuration still says where it is. It may be dead; then
-    /// it is removed all the same, and will not be believed when it comes back.
+    /// Notifies the node first, while the configuration still has its address. A dead node is
+    /// removed anyway, and the cluster no longer trusts it when it comes back.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = &self.node_name;
         let leave = Act::call(plan.node, NodeLeave {});

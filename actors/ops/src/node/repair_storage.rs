@@ -1,8 +1,8 @@
-//! OP_REPAIR_NODE_STORAGE (rows C120, S157): removes missing devices from a volume group.
+//! OP_REPAIR_NODE_STORAGE: removes missing devices from a volume group.
 //!
-//! LVM can do that with a group whose volumes have data on such a device, and removes these volumes
-//! then. Gantry refuses first, and names the volumes and their instances. Unlike in Ganeti, which
-//! removes them without a question, `ignore_consistency` is what allows it.
+//! If logical volumes have data on a missing device, LVM removes them too. Ganeti lets that happen
+//! without asking. Gantry fails and names the volumes and their instances, unless
+//! `ignore_consistency` is set.
 
 use std::collections::BTreeMap;
 
@@ -26,11 +26,11 @@ use crate::steps::disk_damage;
 use crate::steps::mirror::Replicas;
 use crate::{LogicalUnit, need, one_stage};
 
-/// What was decided.
+/// The node to repair, and the data that the repair removes.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     node: NodeUuid,
-    /// The volumes that are removed, as they are named for people.
+    /// The display names of the logical volumes that are removed.
     lost: Vec<String>,
     /// The disks that they belong to.
     disks: Vec<Volume>,
@@ -109,7 +109,7 @@ impl LogicalUnit for RepairNodeStorage {
     }
 }
 
-/// The disks of instances that have such a logical volume on the node.
+/// The instance disks on `node` that have a logical volume whose group and name match the filter.
 fn disks_on(
     state: &ClusterState,
     node: NodeUuid,
@@ -121,7 +121,7 @@ fn disks_on(
     disks.filter(|disk| disk.location.logical_volumes().into_iter().any(&is_wanted)).collect()
 }
 
-/// A sentence for each of these replicas whose peer could not replace it.
+/// Returns one sentence for each disk whose peer replica is stale and so cannot replace this one.
 fn only_copies(state: &ClusterState, node: NodeUuid, disks: &[Volume]) -> String {
     let describe = |disk: &Volume| {
         let stale = state.replicas.get(&disk.uuid)?.stale.filter(|stale| stale.node != node)?;

@@ -1,5 +1,5 @@
-//! OP_RESTRICTED_COMMAND (rows O20, X202): runs a program that the nodes' owners have allowed, on
-//! one node after the other. A failure on one node does not stop the others.
+//! OP_RESTRICTED_COMMAND: runs a program that the administrator has allowed, on one node at a
+//! time. A failure on one node does not stop the others.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -16,11 +16,10 @@ use gantry_model::units::Millis;
 use super::find;
 use crate::{LogicalUnit, one_stage, wrong_input};
 
-/// How long the program may run on each node; Ganeti's limit. The node takes no other calls for
-/// itself meanwhile.
+/// How long the program may run on each node, as in Ganeti. Other node-level calls wait meanwhile.
 const TIME_MAX: Millis = Millis(3_600_000);
 
-/// Most nodes of one opcode: their outputs must fit one entry of the log.
+/// The maximum number of nodes per opcode. Their outputs must fit into one Raft log entry.
 const NODES_MAX: usize = 128;
 
 fn nodes<'a>(op: &RestrictedCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {

@@ -1,5 +1,5 @@
-//! OP_NODE_QUERYVOLS (rows O23, C117): the logical volumes of nodes, also those that are no disks
-//! of instances.
+//! OP_NODE_QUERYVOLS: lists the logical volumes of nodes, including those that belong to no
+//! instance.
 
 use std::cmp::Ordering;
 
@@ -17,11 +17,11 @@ use serde_json::json;
 use super::asked::{Asked, check_fields};
 use crate::LogicalUnit;
 
-/// What was found.
+/// The result of the query.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     rows: Vec<Vec<String>>,
-    /// Nodes that could not be asked, and why.
+    /// The errors of the nodes that could not be queried.
     silent: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! OP_OS_DIAGNOSE (rows O57, X59): which OS definitions work on which nodes.
+//! OP_OS_DIAGNOSE: reports which OS definitions work on which nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,17 +33,17 @@ const FIELDS: [&str; 11] = [
     "trusted",
 ];
 
-/// What was found.
+/// The result of the query.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     rows: Vec<Vec<Value>>,
-    /// Nodes that could not be asked, and why.
+    /// The errors of the nodes that could not be queried.
     silent: Vec<String>,
 }
 
 type Answers<'a> = [(&'a Node, &'a Vec<OsDefinition>)];
 
-/// What all these definitions have in a list.
+/// The entries of `list` that all definitions have in common.
 fn shared<T: Serialize + PartialEq>(
     all: &[&OsDefinition],
     list: fn(&OsDefinition) -> &Vec<T>,

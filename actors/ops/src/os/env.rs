@@ -1,5 +1,7 @@
-//! What the scripts of an OS are told, in Ganeti's names and forms (X75). The node adds the paths
-//! of the disks, the hidden parameters, and what depends on the definition.
+//! The environment of OS scripts, as defined in ganeti-os-interface(7).
+//!
+//! The node adds the disk paths, the private and secret parameters, and the variables that depend
+//! on the OS definition.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,7 @@ impl Env {
         self.0.insert(name.into(), value.to_string());
     }
 
-    /// Scripts test whether these are set.
+    /// Leaves the variable unset for `None`, because scripts test whether it is set.
     fn set_some(&mut self, name: String, value: Option<impl ToString>) {
         self.0.extend(value.map(|value| (name, value.to_string())));
     }

@@ -1,5 +1,5 @@
-//! Helper guests: the instance boots one of the cluster's two special images in front of its own
-//! disks (D123, D124, P57).
+//! Helper guests: an instance boots the cluster's install image or zeroing image, with its own
+//! disks attached.
 
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
@@ -18,16 +18,17 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{need, wrong_input, wrong_state};
 
-/// One run of a helper guest. It has an epoch of its own.
+/// One run of a helper guest. It has its own epoch.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Helper {
     node: NodeUuid,
     call: InstanceRunHelper,
-    /// Whether the configuration has the instance, and so has to record the epoch.
+    /// Whether the instance is already in the configuration, which must then record the epoch.
     is_known: bool,
 }
 
 impl Helper {
+    /// `option` is the option of `gnt-cluster modify` that sets `image`.
     fn new(
         state: &ClusterState,
         instance: &Instance,
@@ -51,7 +52,7 @@ impl Helper {
         Ok(Self { node: instance.primary, call, is_known })
     }
 
-    /// The times are those for its start and for its whole run.
+    /// Plans a run that installs the OS. `startup` limits the boot, and `timeout` the whole run.
     pub(super) fn to_install(
         (state, facts): (&ClusterState, &Facts),
         instance: &Instance,
@@ -73,13 +74,14 @@ impl Helper {
         Ok(helper)
     }
 
-    /// Asks for that image before the guest is stopped for it, unless it is a URL.
+    /// The query that checks the zeroing image before the guest is stopped. `None` for a URL.
     pub(crate) fn zeroing_image(state: &ClusterState) -> Option<Question<MiB>> {
         let place = &state.cluster.as_ref()?.settings.zeroing_image;
         place.starts_with('/').then(|| Question::image(place))
     }
 
-    /// It gets no interfaces, so that it does not appear under the instance's addresses.
+    /// Plans a run that zeroes free space. The helper guest gets no NICs, so that it does not
+    /// appear under the instance's addresses.
     pub(crate) fn to_zero(
         (state, facts): (&ClusterState, &Facts),
         instance: &Instance,
@@ -95,14 +97,14 @@ impl Helper {
         }
         let own = guest::spec(state, instance, spec.epoch)?;
         let least = memory::least(state, instance);
-        // An installation may be what repairs the disks.
+        // Disk damage is not checked here: an installation may be what repairs the disks.
         spec.balloon = guest::fits_on_node(state, facts, node, &own, least)?;
         spec.nics = Vec::new();
         spec.metadata = None;
         Ok(helper)
     }
 
-    /// The epoch of the run after it.
+    /// The epoch of the run that follows the helper guest.
     pub(crate) fn next_epoch(&self) -> RunEpoch {
         self.call.spec.epoch.next()
     }
@@ -115,7 +117,7 @@ impl Helper {
         self.steps_with(|step| step.says(says))
     }
 
-    /// `finish` adapts the step that runs it.
+    /// Like `steps`, but `finish` can modify the step that runs the helper guest.
     pub(super) fn steps_with(&self, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
         let instance = self.call.spec.instance;
         let epoch = self.call.spec.epoch;

@@ -1,4 +1,4 @@
-//! Operating systems: what their definitions allow, and the steps that run their scripts.
+//! Checks against OS definitions, and the steps that run OS scripts.
 
 mod diagnose;
 mod env;
@@ -29,7 +29,7 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::steps::os_parameters::{OS_IMAGE, private};
 
-/// Whether there are scripts to run: the OS is a definition, and the disks can hold it.
+/// Whether there are scripts to run: the OS is a definition, and the instance has real disks.
 pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
     !os.is_empty()
         && image_of(os).is_none()
@@ -45,8 +45,8 @@ pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault>
     }
 }
 
-/// Whether the OS of an instance could be installed on it, with its parameters. Returns the step
-/// that lets the OS check their values.
+/// Checks that an instance's OS could be installed with its parameters. Returns the step that lets
+/// the OS verify the parameter values.
 pub(super) fn check_change(
     known: (&ClusterState, &Facts),
     (instance, node): (&Instance, &Node),
@@ -59,7 +59,8 @@ pub(super) fn check_change(
     Ok(Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?.verify())
 }
 
-/// Whether the definitions on the master know these defaults. An OS may be installed later.
+/// Checks that the master's OS definitions support the default parameters that `op` sets. Defaults
+/// for an unknown OS are accepted, because it may be installed later.
 pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Result<(), Fault> {
     for definition in all.iter().filter(|it| usable(all, &it.name).is_ok_and(|used| used == *it)) {
         let is_its = |os: &str| whole(os) == definition.name;
@@ -78,15 +79,15 @@ pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Res
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Scripts {
     node: NodeUuid,
-    /// The call of `create`.
+    /// The call that runs the `create` script.
     call: InstanceRunOsScript,
     has_verify: bool,
-    /// What runs `create_untrusted` instead of `create`.
+    /// The helper guest that runs `create_untrusted` instead of `create`.
     pub(super) helper: Option<Helper>,
 }
 
 impl Scripts {
-    /// Fails unless the node has a definition that works. `instance` is as the scripts see it.
+    /// Fails unless the node has a usable definition. `instance` is what the scripts will see.
     pub(super) fn of(
         (state, facts): (&ClusterState, &Facts),
         (instance, node): (&Instance, &Node),
@@ -109,8 +110,8 @@ impl Scripts {
         Ok((Self { node: node.uuid, call, has_verify, helper: None }, definition.clone()))
     }
 
-    /// The same for an installation, whose variant and parameters the definition must know. The
-    /// times are for the start and for the whole run of a helper guest; an import has none.
+    /// Prepares an installation, and checks the variant and the parameters against the definition.
+    /// `timeouts` limit the boot and the whole run of a helper guest; an import passes `None`.
     pub(super) fn to_install(
         (state, facts): (&ClusterState, &Facts),
         (instance, node): (&Instance, &Node),
@@ -138,7 +139,7 @@ impl Scripts {
         Ok(scripts)
     }
 
-    /// One more variable for the scripts.
+    /// Adds a variable to the environment of the scripts.
     pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
         for call in self.helper.iter_mut().filter_map(Helper::script_mut).chain([&mut self.call]) {
             call.env.insert(name.to_owned(), value.to_string());
@@ -146,7 +147,7 @@ impl Scripts {
         self
     }
 
-    /// Lets the OS check the values of its parameters, if it can. Needs no disks.
+    /// The step that runs the `verify` script, if the OS has one. It needs no disks.
     pub(super) fn verify(&self) -> Option<Step> {
         let is_parameter = |(name, _): &(String, String)| name.starts_with("OSP_");
         let env: BTreeMap<_, _> = self.call.env.clone().into_iter().filter(is_parameter).collect();
@@ -156,7 +157,7 @@ impl Scripts {
         self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
     }
 
-    /// The script that dumps or restores one of these disks. Those of the firmware have none.
+    /// The call that dumps or restores `disk`, one of `volumes`. `None` for a firmware disk.
     pub(super) fn for_dump(
         &self,
         script: OsScript,
@@ -168,7 +169,7 @@ impl Scripts {
         disk.firmware.is_none().then(|| Box::new(call))
     }
 
-    /// The steps that run a script on the disks; `finish` adapts the one that runs it.
+    /// The steps that run a script on the disks. `finish` can modify the step that calls it.
     pub(super) fn run(&self, script: OsScript, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
         if let Some(helper) = self.helper.as_ref().filter(|_| script == OsScript::Create) {
             return helper.steps_with(finish);
@@ -197,7 +198,7 @@ fn check_variant(definition: &OsDefinition, variant: &str) -> Result<(), Fault> 
     Err(wrong_input(text))
 }
 
-/// Older versions of the interface have no list of parameters.
+/// Rejects unknown parameters. Older OS API versions do not list parameters, so they accept any.
 fn check_parameters<'a>(
     definition: &OsDefinition,
     mut names: impl Iterator<Item = &'a str>,

@@ -1,4 +1,4 @@
-//! OP_REPOSITORY_SET, which also changes a repository.
+//! OP_REPOSITORY_SET: adds or modifies a backup repository.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,7 @@ use super::{Task, find};
 use crate::steps::guest;
 use crate::{LogicalUnit, master, one_stage, wrong_input};
 
+/// Parses `HH:MM,...` or `none` into minutes since midnight UTC.
 fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     let minute = |time: &str| {
         let (hour, minute) = time.split_once(':')?;
@@ -32,7 +33,7 @@ fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     all.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
 }
 
-/// The values can only be checked at the submission: afterwards they are sealed.
+/// Secret values can only be checked at submission, because they are sealed afterwards.
 fn check_values(secrets: &SecretParams) -> Result<(), Fault> {
     if let Some(Err(error)) = secrets.reveal(KEY).map(str::parse::<RepositoryKey>) {
         return Err(wrong_input(error.to_string()));
@@ -62,7 +63,7 @@ fn check_secrets(repository: &Repository) -> Result<(), Fault> {
 }
 
 impl LogicalUnit for RepositorySet {
-    /// The repository is only opened if the way to it has changed.
+    /// The new settings, and a task if the key, the region or the credentials are set.
     type Plan = (Repository, Option<Task>);
 
     fn arguments(&self) -> Result<(), Fault> {

@@ -1,5 +1,7 @@
-//! OP_REPOSITORY_QUERY. It is an opcode because the cluster's settings, which everyone may read,
-//! must not contain repositories.
+//! OP_REPOSITORY_QUERY: lists the backup repositories.
+//!
+//! It is an opcode because everyone may read the cluster settings, which therefore must not contain
+//! repositories.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,7 +1,7 @@
-//! Repositories of backups, which Ganeti does not have: their opcodes, and the work on them.
+//! Opcodes and shared helpers for backup repositories, which Ganeti does not have.
 //!
-//! A backup, a verification and a restore share the repository's lock; a prune holds it
-//! exclusively. Work that needs no disk runs on the master's node.
+//! Backups, verifications and restores share the repository's lock; a prune holds it exclusively.
+//! Tasks that need no disk run on the master node.
 
 mod add;
 mod list;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::{one_stage, some_names, wrong_input};
 use crate::steps::guest;
 
-/// The one with this name, or the only one.
+/// Looks up a repository by name. Without a name, the cluster must have exactly one.
 pub(super) fn find<'a>(
     state: &'a ClusterState,
     name: Option<&RepositoryName>,
@@ -45,7 +45,7 @@ pub(super) fn backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault
     text.map(|text| text.parse().map_err(|why| wrong_input(format!("backup: {why}")))).transpose()
 }
 
-/// `what` follows the word "backup".
+/// The error for a missing backup. `what` follows the word "backup" in the message.
 pub(super) fn no_backup(what: &str) -> Fault {
     wrong_input(format!("the repository has no backup {what}; `gantry backup catalog` lists them"))
 }
@@ -64,7 +64,7 @@ pub(super) fn locks_with_instance(
     Ok(one_stage([shared, (LockName::instance(instance), LockMode::Exclusive)]))
 }
 
-/// Work of a node, which takes as many steps as it needs.
+/// A long-running repository operation on a node. Each progress report starts another step.
 #[derive(Serialize, Deserialize)]
 pub struct Task {
     node: NodeUuid,
@@ -74,7 +74,8 @@ pub struct Task {
 }
 
 impl Task {
-    /// No other job may have the same `work`, or this one would continue where that has stopped.
+    /// `work_id` must be unique across jobs, or this task would resume another job's operation.
+    /// `name` names the steps, and `message` is written to the job log.
     pub(super) fn new(
         (node, work): (NodeUuid, Uuid),
         repository: &Repository,
@@ -87,7 +88,7 @@ impl Task {
 
     pub(super) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
         let step = |n_reports| {
-            // Together they last longer than a week. A canceled job ends at its next report.
+            // The steps can cover more than a week. A canceled job ends at its next report.
             let report_after = Some(Millis(match n_reports {
                 0..12 => 5_000,
                 12..120 => 30_000,

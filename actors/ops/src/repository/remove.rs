@@ -1,4 +1,4 @@
-//! OP_REPOSITORY_REMOVE.
+//! OP_REPOSITORY_REMOVE: removes a backup repository from the configuration, but keeps its data.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -13,7 +13,7 @@ use gantry_model::rpc::facts::Facts;
 use crate::{LogicalUnit, one_stage};
 
 impl LogicalUnit for RepositoryRemove {
-    /// Its place.
+    /// The location of the repository.
     type Plan = String;
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {

@@ -1,4 +1,4 @@
-//! What is on the nodes of a rig, and what calls do there.
+//! The fake nodes of the test fixture, and the effects of calls on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,39 +17,39 @@ use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect, Examination};
 
-/// What is on the nodes.
+/// The state of all fake nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Nodes {
-    /// Of a replica of a mirrored disk its role.
+    /// The existing disks, with the replica's role for a mirrored disk.
     pub(crate) disks: BTreeMap<(NodeUuid, DiskUuid), Option<MirrorRole>>,
-    /// How large disks are there.
+    /// The actual size of each disk on each node.
     pub(crate) sizes: BTreeMap<(NodeUuid, DiskUuid), MiB>,
-    /// Volumes that belong to no instance, as they are named for people.
+    /// Volumes that belong to no instance, by display name.
     pub(crate) volumes: BTreeMap<(NodeUuid, String), MiB>,
-    /// Groups from which missing devices were removed, and whether with volumes.
+    /// The repaired volume groups, and whether the repair was allowed to remove volumes.
     pub(crate) repaired: BTreeMap<String, bool>,
-    /// How large disks are to guests that were told so.
+    /// The disk sizes that running guests were notified of.
     pub(crate) seen_sizes: BTreeMap<DiskUuid, MiB>,
     /// Disks that an image was copied onto.
     pub(crate) images: BTreeSet<DiskUuid>,
     pub(crate) guests: BTreeMap<InstanceUuid, GuestReport>,
-    /// Where they are.
+    /// The node of each entry in `guests`.
     pub(crate) places: BTreeMap<InstanceUuid, NodeUuid>,
-    /// What is there of guests on other nodes and does not execute: one that is to come, or has
-    /// gone.
+    /// Guests that exist on a node but do not execute: migration targets and migrated sources.
     pub(crate) shells: BTreeMap<(NodeUuid, InstanceUuid), GuestReport>,
+    /// Nodes that were told to leave the cluster.
     pub(crate) left: BTreeSet<NodeUuid>,
-    /// Authorities that nodes believe, where they were told.
+    /// The CA bundle that each node was told to trust.
     pub(crate) believed: BTreeMap<NodeUuid, String>,
-    /// Parts of disks that were wiped, by where they begin.
+    /// The wiped chunks of disks, by offset.
     pub(crate) wiped: BTreeSet<(DiskUuid, MiB)>,
-    /// The authority of their certificates, where they were renewed.
+    /// The CA that signed each renewed node certificate.
     pub(crate) certified: BTreeMap<NodeUuid, String>,
     /// Machines that were switched off.
     pub(crate) off: BTreeSet<NodeName>,
     /// Finished exports, by name.
     pub(crate) exports: BTreeMap<(NodeUuid, String), Box<ExportConfig>>,
-    /// What nodes find in a checkup besides their disks, where that is not the usual.
+    /// Per-node replacements for the default health check result, apart from the disks.
     pub(crate) examinations: BTreeMap<NodeUuid, Examination>,
 }
 
@@ -227,7 +227,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Ends the guest of that epoch, or whichever is there.
+    /// Stops the guest with the call's epoch, or any guest if the call has no epoch.
     fn stop(&mut self, node: NodeUuid, call: &InstanceStop) {
         let instance = call.instance;
         let meant = |report: &GuestReport| call.epoch.is_none_or(|epoch| epoch == report.epoch);
@@ -242,7 +242,7 @@ impl Nodes {
         self.use_disks(node, &call.disks, MirrorRole::Secondary);
     }
 
-    /// The guest stops here, and the other node has its memory.
+    /// Stops the guest on the source node; the target node then has its memory.
     fn migrate(&mut self, node: NodeUuid, call: &InstanceMigrate) -> Result<(), Fault> {
         let instance = call.instance;
         let fail = |text: &str| Err(Fault::new(FaultCode::EnvironmentError, text));
@@ -259,7 +259,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// One that has arrived executes, or one that was to leave.
+    /// Resumes a guest on the target or the source of a migration.
     fn resume(&mut self, node: NodeUuid, call: &InstanceResume) -> Result<(), Fault> {
         let instance = call.instance;
         if self.guests.get(&instance).is_some_and(|report| report.epoch == call.epoch) {
@@ -275,14 +275,14 @@ impl Nodes {
         Ok(())
     }
 
-    /// What a node says of a guest.
+    /// The report that a node gives about a guest.
     pub(super) fn guest(&self, node: NodeUuid, instance: InstanceUuid) -> Option<&GuestReport> {
         let here = self.places.get(&instance) == Some(&node);
         let guest = self.guests.get(&instance).filter(|_| here);
         guest.or_else(|| self.shells.get(&(node, instance)))
     }
 
-    /// What runs on a node ends, and no replica of a disk there is used.
+    /// Kills the node's guests and makes all its replicas secondary.
     pub(crate) fn lose_power(&mut self, node: NodeUuid) {
         self.guests.retain(|id, _| self.places.get(id) != Some(&node));
         self.places.retain(|_, place| *place != node);
@@ -292,13 +292,13 @@ impl Nodes {
         }
     }
 
-    /// How large a disk is, or a volume that could become one.
+    /// The size of a disk, or of a volume that could be adopted as this disk.
     pub(super) fn size(&self, node: NodeUuid, disk: &Volume) -> Option<MiB> {
         let own = self.sizes.get(&(node, disk.uuid));
         own.or_else(|| self.volumes.get(&(node, disk.location.to_string()))).copied()
     }
 
-    /// Whether a disk is there to be written to.
+    /// Checks that a disk exists and is not a secondary replica.
     fn writable(&self, node: NodeUuid, disk: &Volume) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
         match self.disks.get(&(node, disk.uuid)) {
@@ -308,7 +308,7 @@ impl Nodes {
         }
     }
 
-    /// Replicas of disks get a role with the guest that uses them, or did.
+    /// Sets the role of the replicas of a guest that starts or stops.
     fn use_disks(&mut self, node: NodeUuid, disks: &[Volume], role: MirrorRole) {
         for disk in disks {
             if let Some(Some(known)) = self.disks.get_mut(&(node, disk.uuid)) {
@@ -317,8 +317,8 @@ impl Nodes {
         }
     }
 
-    /// As the contract of hypervisors has it: an epoch that runs is left alone, another one is
-    /// refused as long as anything is left of it.
+    /// Follows the hypervisor contract: starting a running epoch again succeeds, and starting
+    /// another epoch fails while anything of the old one remains.
     fn start(&mut self, node: NodeUuid, spec: &GuestSpec, paused: bool) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
         if let Some(held) = self.guests.get_mut(&spec.instance) {

@@ -1,4 +1,4 @@
-//! From the journal of an opcode to its next step, as a job goes. All steps succeed.
+//! Steps through an opcode like a job, with every step succeeding.
 
 use gantry_engine::jobs::{LockStage, Next};
 use gantry_engine::state::ClusterState;
@@ -8,7 +8,7 @@ use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OpCode;
 use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
 
-/// Of a machine that is off and has a broken disk.
+/// The out-of-band helper's answer for a machine that is off and has a broken disk.
 fn helper_says(call: &NodeCall) -> Option<OobAnswer> {
     let NodeCall::NodeOob(call) = call else { return None };
     match call.action {
@@ -20,7 +20,7 @@ fn helper_says(call: &NodeCall) -> Option<OobAnswer> {
     }
 }
 
-/// All stages of the locks of an opcode.
+/// Returns all lock stages of an opcode.
 pub(crate) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<LockStage>, Fault> {
     let mut stages = Vec::new();
     loop {
@@ -45,7 +45,7 @@ pub(crate) fn done(step: Step) -> StepRecord {
     StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None }
 }
 
-/// All steps, asked for one after the other, as a job does.
+/// Requests one step at a time like a job, and returns the journal and the opcode's result.
 pub(crate) fn journal(op: &OpCode, plan: &PlanRecord) -> (Vec<StepRecord>, serde_json::Value) {
     let mut journal = Vec::new();
     loop {

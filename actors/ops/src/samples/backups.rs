@@ -1,4 +1,4 @@
-//! Cases of repositories and backups.
+//! Sample opcodes for repositories and backups.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::backups::{BackupId, BackupInfo};
@@ -24,7 +24,7 @@ pub(crate) fn with_repository(mut rig: Rig) -> Rig {
     rig
 }
 
-/// Every repository has one backup: of an instance with two files.
+/// The only backup in every repository. Its instance has two file-based disks.
 pub(crate) fn found() -> Option<Box<FoundExport>> {
     let rig = with_export();
     rig.state.nodes.keys().find_map(|node| rig.nodes.export(*node, "web1"))

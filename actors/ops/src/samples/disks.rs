@@ -1,4 +1,4 @@
-//! Cases of the opcodes on disks.
+//! Sample opcodes for disks.
 
 use gantry_model::config::{DiskTemplate, ReplicaTrouble};
 use gantry_model::opcodes::{InstanceCreate, OpCode};

@@ -1,4 +1,4 @@
-//! Cases of exports and imports.
+//! Sample opcodes for exports and imports.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, NicRequest, OpCode};
@@ -25,7 +25,7 @@ pub(crate) fn import(more: Value) -> OpCode {
     with_fields("INSTANCE_CREATE", usual, more)
 }
 
-/// `web1` runs on node 2, with two files and an interface.
+/// `web1` runs on node 2, with two file-based disks and a NIC.
 pub(crate) fn with_running() -> Rig {
     let mut rig = Rig::new();
     let mut op = create();

@@ -1,4 +1,4 @@
-//! Cases of the cluster's images.
+//! Sample opcodes for the cluster's images.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::config::images::ImageContent;
@@ -12,7 +12,7 @@ use super::model::op;
 use super::{Sample, create};
 use crate::rig::Rig;
 
-/// What a node answers that has made an image.
+/// A node's answer to a call that stores or captures an image.
 pub(crate) fn answer(call: &NodeCall) -> Option<CallAnswer> {
     let NodeCall::NodeImage(call) = call else { return None };
     let content = ImageContent { size: MiB(2), sha256: "0".repeat(64) };

@@ -1,5 +1,5 @@
-//! Cases of the opcodes on groups and networks, and of those that change or move instances. They
-//! are written as clients send them.
+//! Sample opcodes for groups, networks, and modifying or moving instances, written as the JSON that
+//! clients send.
 
 use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ pub(crate) fn op(name: &str, mut fields: Value) -> OpCode {
     OpRequest::from_ganeti(&fields).unwrap_or_else(|error| panic!("{fields}: {error}")).op
 }
 
-/// `web1` gets these changes.
+/// Modifies `web1`.
 pub(crate) fn modify(mut fields: Value) -> OpCode {
     fields["instance_name"] = json!("web1");
     op("INSTANCE_SET_PARAMS", fields)
@@ -50,7 +50,7 @@ pub(crate) fn with_network(mut rig: Rig) -> Rig {
     rig
 }
 
-/// `base` with these interfaces.
+/// `base` with these NICs.
 pub(crate) fn with_nics(base: InstanceCreate, nics: Value) -> InstanceCreate {
     InstanceCreate { nics: serde_json::from_value(nics).expect("valid"), ..base }
 }
@@ -69,7 +69,7 @@ pub(crate) fn with_detached() -> Rig {
     rig
 }
 
-/// These instances without disks, wherever there is room.
+/// Creates diskless instances on nodes that the allocator selects.
 pub(crate) fn batch(names: &[&str], memory: u32) -> OpCode {
     let one = |name: &&str| {
         json!({

@@ -1,4 +1,4 @@
-//! Activates and deactivates the disks of an instance.
+//! Steps that activate and deactivate the disks of an instance.
 
 use gantry_model::config::Instance;
 use gantry_model::ids::NodeUuid;

@@ -1,4 +1,4 @@
-//! The processors that guests get by default.
+//! The default CPU level of guests.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
@@ -7,7 +7,8 @@ use gantry_model::ids::NodeUuid;
 /// guests could not migrate to such a node once it has joined.
 const CPU_LEVEL_MAX: u8 = 3;
 
-/// What all nodes in the group of this one have. Offline nodes count, because they come back.
+/// The highest level that all nodes in `node`'s group support. Offline nodes count, because they
+/// may come back.
 pub(crate) fn common_cpu_level(state: &ClusterState, node: NodeUuid) -> u8 {
     let group = state.nodes.get(&node).map(|node| node.group);
     let hosts = state.nodes.values().filter(|it| it.vm_capable && Some(it.group) == group);

@@ -1,4 +1,4 @@
-//! Disks whose content must not be started, captured or backed up.
+//! Tracks damaged disks, which must not be used for a start, an image capture or a backup.
 
 use gantry_model::config::disks::DiskTrouble;
 use gantry_model::config::{DiskDamage, Instance, Snapshot, SnapshotState};
@@ -9,7 +9,7 @@ use gantry_model::jobs::steps::{Act, Step};
 
 use crate::wrong_state;
 
-/// All disks have what a guest has left on them.
+/// Checks that no disk is damaged or partly reverted.
 pub(crate) fn check_intact(instance: &Instance) -> Result<(), Fault> {
     for disk in &instance.disks {
         if let Some(damage) = disk.damage {
@@ -35,7 +35,7 @@ pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
     })
 }
 
-/// Records the damage, or its end. It is never rolled back.
+/// The step that marks disks as damaged, or as usable for `None`. It is never rolled back.
 pub(crate) fn record(
     instance: InstanceUuid,
     disks: Vec<DiskUuid>,
@@ -47,7 +47,7 @@ pub(crate) fn record(
         .settles()
 }
 
-/// For disks that have got a complete new content. No step if none of them was damaged.
+/// The step that marks completely rewritten disks as usable. `None` if none of them was damaged.
 pub(crate) fn clear(instance: &Instance, disks: &[DiskUuid]) -> Option<Step> {
     let is_needed =
         instance.disks.iter().any(|disk| disk.damage.is_some() && disks.contains(&disk.uuid));

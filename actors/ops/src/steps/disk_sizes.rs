@@ -1,5 +1,7 @@
-//! The real sizes of disks. A storage may round a disk up, and a script may enlarge one; the guest
-//! then uses all of it.
+//! The actual sizes of disks.
+//!
+//! A storage backend may round a disk up, and a script may enlarge one. The guest then uses all of
+//! the space.
 
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::errors::Fault;
@@ -11,7 +13,7 @@ use gantry_model::units::MiB;
 
 use crate::{need, wrong_state};
 
-/// Asks the primary node for the size of each disk.
+/// The queries for the size of each disk on the primary node.
 pub(crate) fn queries(instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
     let volumes = instance.volumes(instance.primary).into_iter();
     volumes.map(|volume| (instance.primary, Question::disk_room(volume).into())).collect()
@@ -32,7 +34,7 @@ pub(crate) fn measured(facts: &Facts, node: &Node, instance: &Instance) -> Resul
     Ok(measured)
 }
 
-/// The answer of each step so far that has created or grown a replica of the disk.
+/// The answers of the finished steps that created or grew a replica of the disk.
 fn allocations(disk: &Disk, done: &[StepRecord]) -> Vec<Option<Allocation>> {
     let of_disk = |record: &StepRecord| {
         let created =
@@ -44,7 +46,7 @@ fn allocations(disk: &Disk, done: &[StepRecord]) -> Vec<Option<Allocation>> {
     done.iter().filter_map(of_disk).collect()
 }
 
-/// Whether every storage that has given the disk space has said that this reads as zeros.
+/// Whether every storage backend that allocated space for the disk reported that it reads as zeros.
 pub(crate) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
     let all = allocations(disk, done);
     !all.is_empty() && all.iter().all(|answer| answer.is_some_and(|new| new.reads_as_zeros))
@@ -56,7 +58,7 @@ pub(crate) fn allocated_disk(disk: &Disk, done: &[StepRecord]) -> Disk {
     Disk { size: sizes.min().unwrap_or_default().max(disk.size), ..disk.clone() }
 }
 
-/// The same for all disks. Only steps after those that allocate may depend on it.
+/// The instance with the allocated sizes of all disks. Only steps after the allocation may use it.
 pub(crate) fn allocated(instance: &Instance, done: &[StepRecord]) -> Instance {
     let disks = instance.disks.iter().map(|disk| allocated_disk(disk, done)).collect();
     Instance { disks, ..instance.clone() }

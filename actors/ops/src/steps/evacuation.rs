@@ -1,8 +1,8 @@
-//! Moving instances off their nodes: what the evacuation of a node or group and a change of group
-//! share (rows O30, O50, O56). An allocator places all of them together, and each gets a job.
+//! Plans the jobs that move instances, for node evacuation, group evacuation and change of group.
 //!
-//! Nothing is submitted unless every instance has a place. A running guest is migrated, and never
-//! restarted unless that was asked for or its node is offline.
+//! An allocator places all instances together, and each instance gets its own job. Nothing is
+//! submitted unless every instance can be placed. A running guest is migrated; it is only restarted
+//! on request or if its node is offline.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::Reach;
@@ -22,14 +22,14 @@ use crate::steps::allocator;
 use crate::steps::allocator::{Choice, Leaving, Wanted, takers};
 use crate::{some_names, wrong_input};
 
-/// Waits until no instance is on its way to or from these nodes.
+/// Shared node locks, which wait until no instance is moving to or from these nodes.
 pub(crate) fn node_locks(
     nodes: impl Iterator<Item = NodeUuid>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
     guest::node_locks(nodes).map(|(name, _)| (name, LockMode::Shared))
 }
 
-/// The groups that were named, or all others.
+/// The named groups, or all groups except `from` if none is named.
 pub(crate) fn target_groups(
     state: &ClusterState,
     from: Option<GroupUuid>,
@@ -50,7 +50,7 @@ pub(crate) fn target_groups(
     }
 }
 
-/// The ids of the target groups, for hooks.
+/// The UUIDs of the target groups, separated by spaces, for hooks.
 pub(crate) fn listed(leaving: Result<Leaving<'_>, Fault>) -> String {
     let groups = leaving.ok().and_then(|leaving| leaving.groups).unwrap_or_default();
     groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
@@ -70,7 +70,7 @@ fn choice<'a>(
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Away(leaving), fit })
 }
 
-/// What an allocator program is asked, if one is to choose.
+/// The query that runs the allocator, if it is external.
 pub(crate) fn more_facts<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
@@ -80,7 +80,7 @@ pub(crate) fn more_facts<'a>(
     allocator::question(iallocator, state, || choice(iallocator, state, facts, leaving?))
 }
 
-/// A job for each instance.
+/// Plans one job for each instance. With `restarts`, running guests fail over instead of migrating.
 pub(crate) fn plan<'a>(
     iallocator: Option<&'a String>,
     (state, facts): (&'a ClusterState, &'a Facts),
@@ -105,8 +105,8 @@ pub(crate) fn plan<'a>(
     Ok(plan)
 }
 
-/// The job that takes an instance to these nodes, the primary one first. A mirrored instance only
-/// moves to its secondary node, so it may need a copy of its disks before that, and one after.
+/// Adds the job that moves an instance to `nodes` (primary first). A mirrored instance can only
+/// move to its secondary node, so it may need a new secondary before the move and another after it.
 pub(crate) fn add_job(
     plan: &mut FollowUps,
     state: &ClusterState,
@@ -127,7 +127,7 @@ pub(crate) fn add_job(
         let op = InstanceReplaceDisks::to_node(instance.name.clone(), node.clone());
         (op.into(), "will get secondary replicas on")
     };
-    // Twice if the primary node is offline: nothing can be copied from there.
+    // Runs twice if the primary node is offline, because its disks cannot be copied.
     while primary != Some(target) {
         let next = secondary.filter(|_| is_offline).unwrap_or(target);
         if secondary.is_some_and(|secondary| secondary != next) {
@@ -144,6 +144,7 @@ pub(crate) fn add_job(
     plan.jobs.extend((!ops.is_empty()).then_some(NewJob { ops }));
 }
 
+/// Fails if there is any instance in `stuck`, and names the instances with their reasons.
 fn refuse<'a, Reason: std::fmt::Display>(
     stuck: impl Iterator<Item = (&'a Instance, Reason)>,
 ) -> Result<(), Fault> {

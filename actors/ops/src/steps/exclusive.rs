@@ -1,5 +1,6 @@
-//! Exclusive storage (rows D100 to D104): on such nodes, each disk on LVM has whole devices to
-//! itself. The node chooses them, and refuses if too few are empty.
+//! Checks for exclusive storage, where each LVM disk has whole physical volumes to itself.
+//!
+//! The node selects the physical volumes, and fails if too few are empty.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Disk;
@@ -8,7 +9,7 @@ use gantry_model::ids::NodeUuid;
 
 use crate::wrong_input;
 
-/// These disks are to be created on each of these nodes.
+/// Checks that the disks can be created on each of the nodes.
 pub(crate) fn check<'a>(
     state: &ClusterState,
     nodes: impl IntoIterator<Item = NodeUuid>,

@@ -1,4 +1,4 @@
-//! Keeps a node that has not confirmed the end of its guest from writing to shared disks.
+//! Fences shared disks against a node that has not confirmed that its guest has stopped.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
@@ -12,7 +12,7 @@ use crate::steps::activation::steps_on;
 const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks have ended; \
     on NFS that takes its lease, usually 90 s";
 
-/// For the moment before `node` takes the disks over. No steps unless all nodes reach them.
+/// The steps to run just before `node` takes over the disks. Empty unless the disks are shared.
 pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
     let mut steps = Vec::new();
     for disk in instance.volumes(node).into_iter().filter(|disk| disk.template().is_everywhere()) {
@@ -35,8 +35,8 @@ pub(crate) fn release_steps(instance: &Instance) -> Vec<Step> {
     }
 }
 
-/// The same for a failover to `node`. If the old node keeps a device, it is fenced where the
-/// storage can do that; otherwise only `forced` lets the failover continue.
+/// Like [`release_steps`], for a failover to `node`. If the old node cannot release a device, it is
+/// fenced where the storage supports that; otherwise only `forced` lets the failover continue.
 pub(crate) fn release_or_fence(
     instance: &Instance,
     node: NodeUuid,

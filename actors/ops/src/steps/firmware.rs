@@ -15,7 +15,7 @@ fn uses(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
     matches!(hvparams, HvParams::Kvm(params) if params.uses(kind))
 }
 
-/// An instance has the disks that it needs, and no disk has such a name that is unfit for it.
+/// Checks that an instance has the firmware disks that it needs, and that they are valid.
 pub(crate) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
     FirmwareDisk::ALL.into_iter().try_for_each(|kind| check_one(instance, hvparams, kind))
 }
@@ -49,7 +49,8 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
     )))
 }
 
-/// A warning if an instance gets secure boot but keeps its variables: only new ones get keys.
+/// Returns a warning if an instance switches to secure boot but keeps its UEFI variables, because
+/// only a new variable store gets keys.
 pub(crate) fn lacks_keys(
     (old, before): (&Instance, &HvParams),
     (new, after): (&Instance, &HvParams),
@@ -69,11 +70,12 @@ pub(crate) fn lacks_keys(
     })
 }
 
-/// Adds them to the creations in an opcode, before anything counts their disks.
+/// Adds firmware disks to the instances that an opcode creates. It must run before anything counts
+/// their disks.
 pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
     let Some(cluster) = &state.cluster else { return };
     match op {
-        // Its export may have them.
+        // The export may already contain them.
         OpCode::InstanceCreate(op) if op.mode == CreateMode::Import => {}
         OpCode::InstanceCreate(op) => add_to(op, cluster),
         OpCode::InstanceMultiAlloc(op) => {
@@ -83,7 +85,8 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
     }
 }
 
-/// What is wrong with the opcode is left to its own checks.
+/// Adds the missing firmware disks. An invalid opcode is left unchanged for its own checks to
+/// reject.
 pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };

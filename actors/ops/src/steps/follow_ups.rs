@@ -1,5 +1,5 @@
-//! The plan of an opcode that only submits other jobs (row Q9). Each of them takes its own locks
-//! and checks everything again.
+//! The plan of an opcode that only submits other jobs. Each job takes its own locks and repeats all
+//! checks.
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::jobs::steps::{Act, Step};
@@ -12,7 +12,7 @@ use crate::log_entry;
 #[derive(Default, Serialize, Deserialize)]
 pub struct FollowUps {
     pub(crate) jobs: Vec<NewJob>,
-    /// For the job's log.
+    /// Lines for the job log.
     pub(crate) lines: Vec<String>,
 }
 

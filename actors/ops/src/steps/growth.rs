@@ -1,4 +1,4 @@
-//! Disks whose growth was interrupted, usually because their node died.
+//! Finishes a disk growth that was interrupted, usually because the node died.
 //!
 //! The next start finishes the growth, so that the guest never sees space that is not wiped. If the
 //! disk cannot grow any more, the guest starts with the old size. Replicated disks are left to
@@ -32,7 +32,7 @@ struct Open {
 }
 
 impl Unfinished {
-    /// For a start on `node`.
+    /// Collects the growths to finish before a start on `node`.
     pub(crate) fn of(state: &ClusterState, instance: &Instance, node: NodeUuid) -> Self {
         let wipes = state.cluster.as_ref().is_some_and(|it| it.settings.prealloc_wipe_disks);
         let open = |disk: &Disk| Open {
@@ -45,7 +45,7 @@ impl Unfinished {
         Self(disks.filter(|disk| disk.growth.is_some()).map(open).collect())
     }
 
-    /// The steps for the moment before the guest starts.
+    /// The steps to run just before the guest starts.
     pub(crate) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         for Open { disk, node, volume, wipe_from } in &self.0 {
@@ -73,12 +73,12 @@ fn had_no_effect(record: &StepRecord) -> bool {
     fault.code != FaultCode::OutcomeUnknown
 }
 
-/// The volume of a disk with the size that it is to have.
+/// The volume of a disk with its target size.
 pub(crate) fn grown(instance: &Instance, disk: &Disk, node: NodeUuid) -> Volume {
     Volume { size: disk.size, ..instance.volume(disk, node) }
 }
 
-/// Where the space of an unfinished growth begins, if no guest can have written to it.
+/// The offset of the space that an unfinished growth added, if no guest can have written to it.
 pub(crate) fn unused_from(instance: &Instance, disk: &Disk) -> Option<MiB> {
     disk.growth
         .filter(|growth| growth.epoch == instance.last_epoch())
@@ -92,7 +92,7 @@ pub(crate) fn finished(disk: &Disk) -> Step {
     Step::new(format!("record that disk {} has grown", disk.index), Act::change(delta))
 }
 
-/// For operations that would use the new space without a start.
+/// Rejects an unfinished growth, for operations that would use the new space without a start.
 pub(crate) fn check_finished(instance: &Instance) -> Result<(), Fault> {
     let Some(disk) = instance.disks.iter().find(|disk| disk.growth.is_some()) else {
         return Ok(());

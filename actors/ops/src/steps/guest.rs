@@ -1,4 +1,5 @@
-//! What several units on instances share: finding one, its guest's description, its locks.
+//! Helpers shared by the logical units for instances: lookups, locks, guest specs, checks and
+//! steps.
 
 mod admission;
 
@@ -31,7 +32,7 @@ use super::firmware;
 use crate::steps::mirror::Replicas;
 use crate::{first_stage, last_stage, need, one_stage};
 
-/// The cluster; every unit but none before its first entry needs it.
+/// Returns the cluster object, which exists once the cluster is initialized.
 pub(crate) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
     state.cluster.as_ref().ok_or_else(|| Fault::new(FaultCode::WrongState, "there is no cluster"))
 }
@@ -42,7 +43,7 @@ pub(crate) fn defaults(state: &ClusterState, node: NodeUuid) -> Result<Defaults<
     Ok(state.defaults_on(node).unwrap_or(Defaults::of(cluster)))
 }
 
-/// The instance is marked down, and its node says that it does not run.
+/// Checks that the instance is not marked up and that no node runs it.
 pub(crate) fn check_stopped(
     state: &ClusterState,
     facts: &Facts,
@@ -60,7 +61,7 @@ pub(crate) fn check_stopped(
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// An instance by name.
+/// Looks up an instance by name.
 pub(crate) fn find<'a>(
     state: &'a ClusterState,
     name: &InstanceName,
@@ -68,7 +69,7 @@ pub(crate) fn find<'a>(
     state.instance_by_name(name).ok_or_else(|| not_known("Instance", name.as_str()))
 }
 
-/// Its primary node, online or not.
+/// Returns the instance's primary node, even if it is offline.
 pub(crate) fn primary_even_if_offline<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -79,7 +80,7 @@ pub(crate) fn primary_even_if_offline<'a>(
     })
 }
 
-/// Its primary node, which must be online.
+/// Returns the instance's primary node, which must be online.
 pub(crate) fn primary<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -92,7 +93,7 @@ pub(crate) fn primary<'a>(
     Ok(node)
 }
 
-/// The same of its secondary node, if it has one.
+/// Returns the instance's secondary node, if any, which must be online.
 pub(crate) fn secondary<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -108,7 +109,7 @@ pub(crate) fn secondary<'a>(
     }
 }
 
-/// Its secondary node, if it has one that is in use. One that is offline is not asked for anything.
+/// Returns the instance's secondary node if it has one that is online.
 pub(crate) fn online_secondary<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -116,14 +117,14 @@ pub(crate) fn online_secondary<'a>(
     state.nodes.get(&instance.secondary?).filter(|node| !node.offline)
 }
 
-/// The instance alone.
+/// Locks only the instance.
 pub(crate) fn instance_lock(state: &ClusterState, name: &InstanceName) -> Result<LockStage, Fault> {
     find(state, name)?;
     Ok(one_stage([(LockName::instance(name), LockMode::Exclusive)]))
 }
 
-/// The instance, then what its node lends it: which node that is, is only certain under the first.
-/// `with_node`: all its nodes, and not only what they lend.
+/// Locks the instance and then the resources of its primary node, which is only stable under the
+/// instance lock. With `with_node`, the second stage locks all its nodes and their resources.
 pub(crate) fn instance_then_node_locks(
     stage: u32,
     state: &ClusterState,
@@ -140,7 +141,7 @@ pub(crate) fn instance_then_node_locks(
     Ok(last_stage(node_locks(instance.nodes())))
 }
 
-/// Nodes, and what they lend.
+/// Exclusive locks on nodes and on their resources.
 pub(crate) fn node_locks(
     nodes: impl Iterator<Item = NodeUuid>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
@@ -149,7 +150,7 @@ pub(crate) fn node_locks(
         .map(|name| (name, LockMode::Exclusive))
 }
 
-/// What the node is told of a guest that is to be started.
+/// Builds the spec with which the primary node starts the guest.
 pub(crate) fn spec(
     state: &ClusterState,
     instance: &Instance,
@@ -193,7 +194,7 @@ fn spec_at(
     })
 }
 
-/// The same for a node that the instance moves to.
+/// Builds the spec for the next epoch on a node that the instance moves to.
 pub(crate) fn spec_on(
     state: &ClusterState,
     instance: &Instance,
@@ -202,17 +203,17 @@ pub(crate) fn spec_on(
     spec_at(state, instance, node.uuid, state.next_epoch(instance))
 }
 
-/// Asks whether the guest runs.
+/// The typed query for the state of the instance's guest.
 pub(crate) fn guest_question(instance: &Instance) -> Question<Option<GuestReport>> {
     Question::guest(instance.uuid, instance.hypervisor())
 }
 
-/// The same for a list of questions.
+/// The same query as a [`FactQuery`].
 pub(crate) fn guest_query(instance: &Instance) -> FactQuery {
     guest_question(instance).into()
 }
 
-/// Whether the guest runs, as its node says.
+/// Returns the guest that `node` reported for the instance, if any.
 pub(crate) fn running<'a>(
     facts: &'a Facts,
     instance: &Instance,
@@ -221,7 +222,8 @@ pub(crate) fn running<'a>(
     need(facts, node, &guest_question(instance)).map(Option::as_ref)
 }
 
-/// No guest runs whose epoch the next start could not have: its node would refuse that start.
+/// Checks that the reported guest is older than epoch `next`; otherwise the node would reject the
+/// start.
 pub(crate) fn not_newer(
     report: Option<&GuestReport>,
     instance: &Instance,
@@ -234,7 +236,7 @@ pub(crate) fn not_newer(
     }
 }
 
-/// The guest that runs is not that of the last start on record.
+/// The error for a guest whose epoch differs from the last recorded start.
 pub(crate) fn other_start(report: &GuestReport, instance: &Instance, node: &Node) -> Fault {
     let text = format!(
         "node {} runs a guest of instance {} from another start (epoch {}, the last one is {}); \
@@ -244,7 +246,7 @@ pub(crate) fn other_start(report: &GuestReport, instance: &Instance, node: &Node
     Fault::new(FaultCode::WrongState, text)
 }
 
-/// Asks every node that may have a guest of the instance, the primary node last.
+/// Queries every node that may have a guest of the instance, the primary node last.
 pub(crate) fn all_queries(
     state: &ClusterState,
     instance: &Instance,
@@ -253,8 +255,8 @@ pub(crate) fn all_queries(
     Ok(elsewhere_queries(state, instance).chain([own]).collect())
 }
 
-/// Asks the other nodes that may have a guest of the instance: its secondary node, where a move may
-/// have left one, former nodes that could not stop theirs, and all that reach its disks.
+/// Queries the other nodes that may have a guest of the instance: the secondary node, a migration
+/// target, former nodes that could not stop their guest, and all nodes that share its disks.
 pub(crate) fn elsewhere_queries(
     state: &ClusterState,
     instance: &Instance,
@@ -272,21 +274,22 @@ pub(crate) fn elsewhere_queries(
     nodes.into_iter().map(move |node| (node, query.clone()))
 }
 
-/// A guest of the instance on another node than its primary one.
+/// A guest of the instance on a node other than its primary node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Stray {
     node: NodeUuid,
     name: NodeName,
     epoch: RunEpoch,
-    /// Whether it executes, and is not only what a migration has left.
+    /// Whether it is running, and not just a remnant of a migration.
     executes: bool,
-    /// Whether the guest still fetches memory from it.
+    /// Whether it is the source of a post-copy migration, from which the guest still fetches
+    /// memory.
     pub(crate) is_leaving: bool,
     /// Whether it is what a finished migration left behind. It can never run again.
     is_leftover: bool,
 }
 
-/// What the other nodes said. A node that does not answer is left out.
+/// Returns the guests that other nodes reported. Nodes that did not respond are skipped.
 pub(crate) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -> Vec<Stray> {
     let question = guest_question(instance);
     let stray = |(node, _)| {
@@ -303,16 +306,16 @@ pub(crate) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -
     elsewhere_queries(state, instance).filter_map(stray).collect()
 }
 
-/// The node of an unfinished migration, if the guest may run there. With local disks it never does
-/// before the configuration says so.
+/// The target node of an unfinished migration, if the guest may be running there. With local disks,
+/// the guest never runs there before the configuration is updated.
 fn migration_target<'a>(state: &'a ClusterState, instance: &Instance) -> Option<&'a Arc<Node>> {
     let is_local = instance.disk_template.rules().reach == gantry_model::config::disks::Reach::Node;
     let open = instance.open_migration.filter(|_| !is_local)?;
     state.nodes.get(&open.target).filter(|node| node.vm_capable && !node.offline)
 }
 
-/// The target of an unfinished migration may run the guest, so its silence proves nothing. Only of
-/// a node that is marked offline has somebody said that it runs nothing.
+/// Checks that the target of an unfinished migration responds, because it may be running the guest.
+/// Only marking the node offline confirms that it runs nothing.
 fn migration_target_answers(
     state: &ClusterState,
     facts: &Facts,
@@ -333,7 +336,7 @@ fn migration_target_answers(
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// The guest does not run on another node, except for the one that is to take it over.
+/// Checks that the guest does not run on another node, except on `target`.
 pub(crate) fn not_elsewhere(
     state: &ClusterState,
     facts: &Facts,
@@ -370,8 +373,8 @@ pub(crate) fn not_elsewhere(
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// The step that records the run of a stray guest if it began after the last one on record: no
-/// other start may have its epoch.
+/// The step that records a stray guest's epoch if it is newer than the recorded one, so that no
+/// other start reuses it.
 pub(crate) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
     let change = InstanceChange::Start { epoch: stray.epoch, remember: false };
     // The instance may just have been marked as down.
@@ -380,8 +383,8 @@ pub(crate) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
         .then(|| Step::new(format!("record the run on node {}", stray.name), Act::change(delta)))
 }
 
-/// The steps that end what finished migrations have left behind. It keeps disks open, so it goes
-/// before a guest starts.
+/// The steps that stop the remnants of finished migrations. Remnants keep disks open, so these
+/// steps must run before a guest starts.
 pub(crate) fn stop_leftovers(
     state: &ClusterState,
     facts: &Facts,
@@ -396,7 +399,7 @@ pub(crate) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
     let stop = InstanceStop {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
-        // What does not execute hears nothing.
+        // A guest that is not running cannot react to a shutdown request.
         timeout: if stray.executes { timeout } else { Millis(0) },
         epoch: Some(stray.epoch),
         disks: instance.volumes(stray.node),
@@ -405,12 +408,12 @@ pub(crate) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
     Step::new(name, Act::call(stray.node, stop))
 }
 
-/// A parameter that cannot be as it is wanted.
+/// Converts a parameter error into a `WrongInput` fault.
 pub(crate) fn refused(error: &ParamError) -> Fault {
     Fault::new(FaultCode::WrongInput, error.to_string())
 }
 
-/// Whether its parameters go together, with the cluster's where it has none.
+/// Checks that an instance's effective parameters are consistent.
 pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = cluster.hvparams_of(instance);
@@ -426,7 +429,7 @@ pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     })
 }
 
-/// Not marked offline.
+/// Checks that the instance is not marked offline.
 pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
     if instance.admin_state == AdminState::Offline {
         let text = format!("instance {} is marked offline", instance.name);
@@ -435,7 +438,7 @@ pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A change of an instance that still is as it was read.
+/// The action that changes an instance, provided that it still has this serial number.
 pub(crate) fn change(instance: InstanceUuid, read: Serial, change: InstanceChange) -> Act {
     Act::change(ConfigDelta::InstanceChange { instance, expected: Some(read), change })
 }
@@ -454,15 +457,15 @@ pub(crate) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
         .undone_by(Act::call(node.uuid, stop))
 }
 
-/// The step that lets a guest execute which exists and does not. Its failure leaves the guest as it
-/// was: nothing is taken back.
+/// The step that resumes an existing guest. A failure leaves the guest unchanged, so the step has
+/// no rollback.
 pub(crate) fn continue_step(spec: &GuestSpec, node: &Node) -> Step {
     let start = InstanceStart { spec: spec.clone(), paused: false };
     Step::new(format!("resume instance {}", spec.name), Act::call(node.uuid, start))
 }
 
-/// Removes the remains of a guest that shut itself down (row I5) or was lost in a migration.
-/// Its hypervisor still holds it, and would refuse to start another one beside it.
+/// Removes the remains of a guest that shut itself down or was lost in a migration. The hypervisor
+/// still has that guest, and would refuse to start another one.
 pub(crate) fn clean_up_steps(spec: &GuestSpec, node: &Node) -> Vec<Step> {
     let stop = InstanceStop {
         instance: spec.instance,
@@ -481,7 +484,7 @@ pub(crate) fn stop_step(instance: &Instance, timeout: Millis, may_fail: bool) ->
     stop(instance, timeout, instance.volumes(instance.primary)).may_fail_if(may_fail)
 }
 
-/// The same where its disks stay set up, because it is started again on its node.
+/// The step that stops a guest but keeps its disks active, for a restart on the same node.
 pub(crate) fn stop_with_disks_step(instance: &Instance, timeout: Millis) -> Step {
     stop(instance, timeout, Vec::new())
 }
@@ -493,9 +496,9 @@ fn stop(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
     Step::new(format!("stop instance {}", instance.name), Act::call(instance.primary, stop))
 }
 
-/// The step that marks an instance as down before its guest is stopped. If the stop fails, the mark
-/// stays: nobody is to start what was to end. If it is canceled, the guest goes on as it was wanted
-/// before.
+/// The step that marks an instance as down before its guest is stopped. If the stop fails, the
+/// instance stays marked down, so that nothing restarts it. If the job is canceled, the instance is
+/// marked up again.
 pub(crate) fn mark_down_step(instance: &Instance) -> Step {
     let down = InstanceChange::AdminState(AdminState::Down);
     let up = ConfigDelta::InstanceChange {
@@ -507,7 +510,7 @@ pub(crate) fn mark_down_step(instance: &Instance) -> Step {
         .undone_if_canceled(Act::change(up))
 }
 
-/// The line that an image is being copied, in Ganeti's words.
+/// The job log line for copying an image, in Ganeti's wording.
 pub(crate) fn imaging(instance: &Instance, node: &Node, disk: &Disk) -> String {
     format!(
         " - INFO: Imaging disk '{}' for instance '{}' on node '{}'",
@@ -515,11 +518,11 @@ pub(crate) fn imaging(instance: &Instance, node: &Node, disk: &Disk) -> String {
     )
 }
 
-/// Longest time a guest may be given to shut down: a day. Longer is a mistake in the unit, and the
-/// job would hold its locks for that long.
+/// The longest shutdown timeout: one day. A larger value is probably in the wrong unit, and the job
+/// would hold its locks for that long.
 pub(crate) const SHUTDOWN_TIMEOUT_MAX: Millis = Millis(24 * 3600 * 1000);
 
-/// Checks a shutdown time-out.
+/// Checks that a shutdown timeout is within the limit.
 pub(crate) fn check_timeout(timeout: Millis) -> Result<(), Fault> {
     if timeout > SHUTDOWN_TIMEOUT_MAX {
         let text = format!(
@@ -532,7 +535,7 @@ pub(crate) fn check_timeout(timeout: Millis) -> Result<(), Fault> {
     Ok(())
 }
 
-/// An id that follows from the facts, so that a check asked twice answers the same.
+/// Derives a UUID from the facts, so that repeating a check gives the same plan.
 pub(crate) fn derived(facts: &Facts, what: &str, index: u32) -> Uuid {
     let mut hasher = Sha256::new();
     hasher.update(facts.seed.map(u64::to_be_bytes).as_flattened());

@@ -17,18 +17,18 @@ use crate::steps::guest;
 use crate::steps::os_parameters::{OS_IMAGE, cloud_init, not_hidden};
 use crate::{need, some_names, wrong_input, wrong_state};
 
-/// Most nodes that are asked for a copy. Each that is down costs five seconds.
+/// The maximum number of nodes to try for a copy. Each node that is down costs five seconds.
 const SOURCES_MAX: usize = 8;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Imaging {
     File(String),
-    /// With the steps that bring it to the node.
+    /// A cluster image, with the steps that fetch it to the node.
     Stored(ImageUuid, Vec<Step>),
 }
 
 impl Imaging {
-    /// `instance` has the OS and the parameters that it is installed with.
+    /// Selects the image, if any. `instance` has the OS and the parameters of the installation.
     pub(crate) fn of(
         (state, facts): (&ClusterState, &Facts),
         (instance, node): (&Instance, &Node),
@@ -38,7 +38,7 @@ impl Imaging {
         let (name, size, imaging) = match (image_of(&instance.os), instance.osparams.get(OS_IMAGE))
         {
             (None, None) => return Ok(None),
-            // Only the download tells whether it fits.
+            // The size is unknown until the image is downloaded.
             (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
             (None, Some(path)) => (
                 path.as_str(),
@@ -63,7 +63,7 @@ impl Imaging {
         Ok(Some(imaging))
     }
 
-    /// What has to be done before it is written.
+    /// The steps to run before the image is written.
     pub(crate) fn preparations(&self) -> Vec<Step> {
         match self {
             Self::File(_) => Vec::new(),
@@ -71,8 +71,8 @@ impl Imaging {
         }
     }
 
-    /// Downloads an image of which the cluster keeps no copy, so that a failure of that comes
-    /// before the disk is touched.
+    /// The step that downloads an image given by URL, so that a failed download leaves the disk
+    /// untouched.
     pub(crate) fn prefetch(&self, node: NodeUuid, disk: &Volume) -> Option<Step> {
         let Self::File(url) = self else { return None };
         let action = ImageAction::Prefetch {
@@ -96,7 +96,8 @@ impl Imaging {
     }
 }
 
-/// Also on a node that should have a copy: it may have lost it. The copy stays if the job fails.
+/// The steps that fetch an image to the node. They also run if the node should have a copy, because
+/// it may have lost it. The copy stays if the job fails.
 fn fetch(
     state: &ClusterState,
     image: &Image,

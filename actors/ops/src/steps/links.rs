@@ -1,5 +1,4 @@
-//! Ports, minors and secrets for new replicated disks (rows D53 to D55), and the room that disks
-//! take on each of their nodes.
+//! Allocates ports, minors and secrets for new DRBD disks, and checks the free space for new disks.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +18,8 @@ use gantry_model::units::MiB;
 use super::guest;
 use crate::need;
 
-/// The free ports of Ganeti's range. Where the search begins follows from the facts, so that jobs
-/// that decide at the same time rarely choose the same one.
+/// The free ports in Ganeti's range. The starting point is derived from the facts, so that
+/// concurrent jobs rarely select the same port.
 pub(crate) fn free_ports<'a>(
     state: &'a ClusterState,
     facts: &Facts,
@@ -32,8 +31,8 @@ pub(crate) fn free_ports<'a>(
     all.filter(|port| !state.network_ports.contains_key(port))
 }
 
-/// Gives each link that has no port a port and a new secret, and all links their addresses. A link
-/// that had a port before keeps its minor.
+/// Assigns a port and a new secret to each link without a port, and updates the addresses of all
+/// links. A link that had a port before keeps its minor.
 pub(crate) fn wire(
     state: &ClusterState,
     facts: &Facts,
@@ -58,8 +57,8 @@ pub(crate) fn wire(
     Ok(())
 }
 
-/// Sets aside the ports of these disks of `instance` that `old` does not have. The nodes use them
-/// long before the configuration names the disks.
+/// The step that reserves the ports of `disks` that `old` does not use yet. The nodes use the ports
+/// long before the disks are in the configuration.
 pub(crate) fn reserve<'a>(
     instance: &Instance,
     disks: impl Iterator<Item = &'a Disk>,
@@ -73,7 +72,7 @@ pub(crate) fn reserve<'a>(
     Some(Step::new("reserve ports", Act::change(reserve)).undone_by(Act::change(release)))
 }
 
-/// The refusal of disks that do not fit into a pool of a node.
+/// The error for disks that do not fit into a node's storage pool.
 pub(crate) fn no_room(
     (template, pool): (DiskTemplate, &str),
     node: &NodeName,
@@ -88,7 +87,7 @@ pub(crate) fn no_room(
     Fault::new(FaultCode::InsufficientResources, text)
 }
 
-/// What disks take from the pools of one node.
+/// The space that disks need in each storage pool of one node.
 pub(crate) struct Space(BTreeMap<(DiskTemplate, String), MiB>);
 
 impl Space {

@@ -1,20 +1,20 @@
-//! The steps that copy the disks of a running guest, for a conversion or a move.
+//! Live block copy of a running guest's disks, for a template conversion or a move.
 
 use gantry_model::config::Instance;
 use gantry_model::jobs::steps::{Act, Step, StepRecord};
 use gantry_model::rpc::calls::{CopyStage, InstanceCopyDisks, Receiver};
 use gantry_model::units::Millis;
 
-/// An instance with the disks that its guest uses, and with their copies.
+/// An instance with the disks that its guest uses (`old`) and with their copies (`new`).
 #[derive(Clone, Copy)]
 pub(crate) struct Copies<'a> {
     pub(crate) old: &'a Instance,
     pub(crate) new: &'a Instance,
 }
 
-/// How long the step after this many reports waits for long work. Each takes a line in the job's
-/// log and one of [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX), so later ones are
-/// longer: together they last for more than two days.
+/// The time until the next progress report of a long operation. Each report takes a line in the job
+/// log and one of [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX) steps, so the interval grows.
+/// Together the steps cover more than two days.
 pub(crate) fn report_after(n_reports: usize) -> Millis {
     match n_reports {
         0..60 => Millis(10_000),
@@ -34,7 +34,7 @@ impl Copies<'_> {
         )
     }
 
-    /// The steps until the copies are current and verified.
+    /// The steps that copy the disks until they are in sync, and then verify the copies.
     pub(crate) fn run(self, to: Option<&Receiver>, done: &[StepRecord]) -> Vec<Step> {
         let copy = |n_reports| {
             let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
@@ -63,7 +63,7 @@ impl Copies<'_> {
     }
 }
 
-/// The answers of the unfinished calls of one stage.
+/// The progress reports that the calls of one stage have returned.
 fn reports(done: &[StepRecord], is_stage: fn(&CopyStage) -> bool) -> impl Iterator<Item = u64> {
     done.iter()
         .filter(move |record| {

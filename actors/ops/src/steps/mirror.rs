@@ -1,6 +1,6 @@
-//! Steps on the replicas of mirrored disks, which several units share.
+//! Shared steps for the replicas of mirrored disks.
 //!
-//! Of disks that are not mirrored there are none, so that a unit need not ask.
+//! Disks that are not mirrored produce no steps, so callers need not check the disk template.
 
 use gantry_model::config::replicas::{Handover, ReplicaUpdate};
 use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
@@ -16,7 +16,7 @@ use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-/// Whether a node may get replicas of disks, or an instance from another node. In Ganeti's words.
+/// Checks that a node may receive replicas or instances. The errors use Ganeti's wording.
 pub(crate) fn check_usable(node: &Node) -> Result<(), Fault> {
     let name = &node.name;
     let text = if node.offline {
@@ -53,12 +53,12 @@ impl Replicas {
         self.volumes.iter()
     }
 
-    /// Asks for the state of each.
+    /// The queries for the state of each replica.
     pub(crate) fn queries(&self) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
         self.iter().map(|disk| (self.node, Question::mirror(disk.clone()).into()))
     }
 
-    /// Keeps those that have no role, as after a boot of their node.
+    /// Keeps the replicas that have no role, for example because their node has rebooted.
     pub(crate) fn inactive(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
             let state = facts.answer(self.node, &Question::mirror(disk.clone()));
@@ -67,7 +67,7 @@ impl Replicas {
         self
     }
 
-    /// Splits them into those with these numbers and the others.
+    /// Splits the replicas into those with these disk indexes and the rest.
     pub(crate) fn split(self, indexes: &[u32]) -> [Self; 2] {
         let (some, others) = self.volumes.into_iter().partition(|it| indexes.contains(&it.index));
         [some, others].map(|volumes| Self { node: self.node, volumes })
@@ -77,8 +77,8 @@ impl Replicas {
         self.iter().map(|disk| disk.index).collect()
     }
 
-    /// Whether they may replace replicas that are lost. One that is not running would call itself
-    /// current as soon as it starts, however long it was away.
+    /// Checks that these replicas may replace lost ones. An inactive replica may not: it would
+    /// report itself as up to date once activated, however many writes it has missed.
     pub(crate) fn check_can_succeed(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
         let Some(index) = self.inactive(facts).indexes().first().copied() else { return Ok(()) };
         let text = format!(
@@ -90,7 +90,7 @@ impl Replicas {
         Err(Fault::new(FaultCode::WrongState, text))
     }
 
-    /// Makes them follow their peers. After a boot of their node nothing else does.
+    /// The steps that make the replicas secondary. Nothing else does that after a node reboot.
     pub(crate) fn follow(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("make the replica of disk {} secondary", disk.index);
@@ -99,7 +99,7 @@ impl Replicas {
         self.iter().map(step).collect()
     }
 
-    /// Ends the shared mode of a migration.
+    /// The steps that end the dual-primary mode of a migration.
     pub(crate) fn use_alone(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("use disk {} on one node only", disk.index);
@@ -117,9 +117,9 @@ impl Replicas {
         self.iter().map(step).collect()
     }
 
-    /// Waits for a full copy, which can take hours: with progress in the job's log, and only with
-    /// the lock of the instance. Each report is one of
-    /// [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX), so they become rarer and last for days.
+    /// The steps that wait for a full resync, which can take hours. They log the progress and
+    /// release the node locks. Each report uses one of
+    /// [`STEPS_MAX`](gantry_model::jobs::steps::STEPS_MAX) steps, so the interval grows.
     pub(crate) fn await_copy(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         for disk in self.iter() {
@@ -148,7 +148,7 @@ impl Replicas {
         steps
     }
 
-    /// Makes the same change of each.
+    /// The steps that apply `change` to each replica.
     pub(crate) fn change(&self, change: &ReplicaChange) -> Vec<Step> {
         let verb = match change {
             ReplicaChange::Connect => "connect",
@@ -174,7 +174,7 @@ impl Replicas {
         self.iter().map(step).collect()
     }
 
-    /// Keeps those whose storage has failed, as their node says.
+    /// Keeps the replicas whose node reports that their storage has failed.
     pub(crate) fn failed(mut self, facts: &Facts) -> Self {
         self.volumes.retain(|disk| {
             let state = facts.answer(self.node, &Question::mirror(disk.clone()));
@@ -183,7 +183,7 @@ impl Replicas {
         self
     }
 
-    /// Keeps those whose peers are in use and write without them, as the node of these says.
+    /// Keeps the replicas whose peers report that they are primary and write without them.
     pub(crate) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
         let writes_alone = |peer: &Volume| {
             let state = facts.answer(peers.node, &Question::mirror(peer.clone()));
@@ -194,26 +194,28 @@ impl Replicas {
         self
     }
 
-    /// The same change of the log's record for each.
+    /// The deltas that apply `update` to the recorded state of each replica.
     pub(crate) fn record(&self, update: &ReplicaUpdate) -> Vec<ConfigDelta> {
         self.iter()
             .map(|disk| ConfigDelta::Replicas { disk: disk.uuid, update: update.clone() })
             .collect()
     }
 
-    /// Gives them the right to write without their peers. The log refuses stale ones.
+    /// The deltas that allow the replicas to write without their peers. The state machine rejects
+    /// them for stale replicas.
     pub(crate) fn take_over(&self, handover: Handover) -> Vec<ConfigDelta> {
         self.record(&ReplicaUpdate::HandOver { node: self.node, handover })
     }
 
-    /// The same as a step.
+    /// The step that applies [`Self::take_over`], if there are any replicas.
     pub(crate) fn take_over_step(&self, handover: Handover) -> Option<Step> {
         let step =
             Step::new("record which replicas are written", Act::Config(self.take_over(handover)));
         (!self.volumes.is_empty()).then_some(step)
     }
 
-    /// Makes them primary even if they are outdated. The node refuses an incomplete one.
+    /// The steps that make the replicas primary even if they are outdated. The node rejects an
+    /// inconsistent replica.
     pub(crate) fn force(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
@@ -226,12 +228,13 @@ impl Replicas {
         self.iter().map(step).collect()
     }
 
-    /// After a copy from them: only their node can tell the log that the peers have caught up.
+    /// The step to run after a resync from these replicas: only their node can report that the
+    /// peers have caught up.
     pub(crate) fn report(&self) -> Option<Step> {
         (!self.volumes.is_empty()).then(|| report_step(self.node))
     }
 
-    /// Makes them primary for the time of `writes`.
+    /// Wraps `writes` in steps that make the replicas primary before and secondary afterwards.
     pub(crate) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
         if writes.is_empty() {
             return writes;
@@ -247,8 +250,8 @@ impl Replicas {
     }
 }
 
-/// Removes a volume that the configuration no longer names. If that fails, the warning has its id,
-/// which is part of its name in every storage.
+/// The step that removes a volume that is no longer in the configuration. If it fails, the warning
+/// shows the disk's UUID, which is part of the volume's name in every storage backend.
 pub(crate) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
     let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
     Step::new(name, Act::call(node, DiskRemove { disk })).may_fail()
@@ -258,7 +261,8 @@ pub(crate) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {
     Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
 }
 
-/// If this fails, the node's next regular report has the same effect.
+/// The step that makes a node report its replicas. If it fails, the node's next periodic report has
+/// the same effect.
 pub(crate) fn report_step(node: NodeUuid) -> Step {
     Step::new("record the state of the replicas", Act::call(node, NodeReportReplicas {})).may_fail()
 }

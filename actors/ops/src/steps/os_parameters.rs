@@ -1,4 +1,4 @@
-//! What a guest gets from the parameters of its OS: the seed for cloud-init, and its metadata.
+//! Derives a guest's cloud-init seed and metadata from its OS parameters.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
@@ -15,10 +15,11 @@ use crate::wrong_input;
 /// The OS parameter that names an image for disk 0.
 pub(crate) const OS_IMAGE: &str = "os-image";
 
-/// What cloud-init is told, if the instance has an image as its OS. That need not exist any more.
+/// Builds the cloud-init seed of an instance whose OS is an image. The image need not exist any
+/// more.
 ///
-/// A plain `os-image` gets a seed only if a parameter asks for one: it may be the disk of a machine
-/// that is set up already, whose host keys cloud-init would replace.
+/// A plain `os-image` gets a seed only if a cloud-init parameter is set: it may be the disk of a
+/// machine that is already set up, whose host keys cloud-init would replace.
 pub(crate) fn cloud_init(
     cluster: &Cluster,
     instance: &Instance,
@@ -44,14 +45,15 @@ pub(crate) fn not_hidden(name: &str) -> Fault {
     ))
 }
 
-/// Its own, over the cluster's. A public parameter of its own also replaces such a default.
+/// The instance's private OS parameters, merged over the cluster's private defaults. A public
+/// parameter of the instance also overrides a private default.
 pub(crate) fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
     let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
     let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
     defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
 }
 
-/// What the metadata service tells its guest, if that can reach it.
+/// The data that the metadata service gives the guest. `None` if the guest has no NIC to reach it.
 pub(crate) fn metadata(
     state: &ClusterState,
     instance: &Instance,

@@ -1,5 +1,5 @@
-//! Changes of the node and disk parameters that the cluster and node groups set (rows P12, P15,
-//! P18), and of the hypervisor parameters of an OS or an instance.
+//! Applies changes to node and disk parameters (of the cluster or a node group) and to hypervisor
+//! parameters (of an OS or an instance).
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ use crate::{some_names, wrong_input};
 
 type Plain = BTreeMap<String, String>;
 
-/// The hypervisor parameters of a new instance that has these of its own.
+/// The effective hypervisor parameters of a new instance with these overrides.
 pub(crate) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
     own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
 }
 
-/// The hypervisor can give the guest each disk in its mode.
+/// Checks that the hypervisor supports the access mode of each disk.
 pub(crate) fn check_modes(instance: &Instance) -> Result<(), Fault> {
     let read_only = instance.disks.iter().find(|disk| disk.mode == DiskMode::Ro);
     match read_only.filter(|_| instance.hypervisor() == HypervisorKind::Kvm) {
@@ -43,7 +43,7 @@ pub(crate) enum HvParamError {
     Invalid(ParamError),
 }
 
-/// The value `default` removes it.
+/// Sets one hypervisor parameter. The value `default` removes the override.
 pub(crate) fn change_hvparam(
     own: &mut HvOverrides,
     name: &str,
@@ -56,7 +56,7 @@ pub(crate) fn change_hvparam(
     set.map_err(HvParamError::Invalid)
 }
 
-/// Makes the changes to one set of parameters. `own` is `None` for a template that has none.
+/// Applies changes to one parameter set. `overrides` is `None` for a template without parameters.
 fn change(
     field: &str,
     own: Option<&mut dyn InheritedOverrides>,
@@ -97,7 +97,7 @@ pub(crate) fn change_diskparams(
     Ok(())
 }
 
-/// The numbers of `old`, with those of `change` added or replaced.
+/// Returns `old` with the values of `change` added or replaced.
 pub(crate) fn merged_states(old: &States, change: &States) -> States {
     let mut all = old.clone();
     for (of, numbers) in change {
@@ -107,7 +107,7 @@ pub(crate) fn merged_states(old: &States, change: &States) -> States {
     all
 }
 
-/// Each is a pair of the hypervisor state and the disk state.
+/// Applies changes to the hypervisor state and the disk state, and validates the result.
 pub(crate) fn change_states(
     (hv_state, disk_state): (&mut States, &mut States),
     given: (Option<&States>, Option<&States>),

@@ -1,4 +1,4 @@
-//! Whether the instance policy allows an instance (P6, P7).
+//! Checks instances against the instance policy.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
@@ -7,7 +7,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use crate::steps::guest;
 use crate::{some_names, wrong_state};
 
-/// As the policy of the node's group says.
+/// Checks an instance against the policy of the group in `defaults`.
 pub(crate) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Result<(), Fault> {
     let found = violations(&defaults.policy(), defaults.cluster, instance);
     if found.is_empty() {
@@ -23,7 +23,8 @@ fn group_name(defaults: Defaults<'_>) -> &str {
     defaults.group.map_or("", |group| group.name.as_str())
 }
 
-/// Only what the change violates: an instance that is too large in one way can change in another.
+/// Checks only for new violations, so that an instance that exceeds one limit can still change in
+/// other ways. With `ignored`, a violation is returned as a warning.
 pub(crate) fn check_change(
     defaults: Defaults<'_>,
     (old, new): (&Instance, &Instance),
@@ -50,7 +51,7 @@ fn refuse_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> 
     }
 }
 
-/// The group is connected to all networks of an instance that is to come (P78).
+/// Checks that the group is connected to all networks of an incoming instance.
 pub(crate) fn check_networks(
     state: &ClusterState,
     defaults: Defaults<'_>,
@@ -68,7 +69,7 @@ pub(crate) fn check_networks(
     })
 }
 
-/// A warning that names the instances which only the new policy forbids. They stay as they are.
+/// A warning that names the instances that only the new policy forbids. They are not changed.
 pub(crate) fn newly_violating<'a>(
     instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
     cluster: &Cluster,
@@ -82,9 +83,9 @@ pub(crate) fn newly_violating<'a>(
     ))
 }
 
-/// The same of an instance that another node takes over, if that is in another group. In its own an
-/// instance stays what it is: a failover must not depend on a policy that has become stricter. What
-/// is to be ignored is a warning.
+/// Checks the networks and the policy for an instance that moves to a node in another group. Moves
+/// within a group are not checked: a failover must not depend on a policy that has become stricter.
+/// With `ignored`, a policy violation is returned as a warning.
 pub(crate) fn check_new_group(
     state: &ClusterState,
     (source, target): (&Node, &Node),
@@ -108,14 +109,14 @@ pub(crate) fn check_new_group(
     refuse_or_warn(text, ignored)
 }
 
-/// What of an instance a policy does not allow.
+/// Lists the ways in which an instance violates a policy.
 pub(crate) fn violations(
     policy: &InstancePolicy,
     cluster: &Cluster,
     instance: &Instance,
 ) -> Vec<String> {
     let beparams = instance.beparams.over(&cluster.beparams);
-    // With exclusive storage the devices of the disks count instead of the estimate (row D103).
+    // With exclusive storage, the actual spindles of the disks count instead of `spindle_use`.
     let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
     policy.violations(&Measured {
         memory_size: beparams.maxmem.into(),

@@ -1,8 +1,8 @@
-//! Where an instance can go, and how it goes there without running on the way (D88, I19): what a
-//! failover does, and a migration of an instance that does not run.
+//! Target node lookup and failover planning, shared by failover and migration.
 //!
-//! The old node must have stopped the guest, or be marked offline: then somebody has said that its
-//! machine is dead. One that is only silent may still run it.
+//! A migration of a stopped instance uses the failover steps too. The source node must have stopped
+//! the guest, or be marked offline, which confirms that the machine is dead. A node that is merely
+//! unreachable may still run the guest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,30 +33,30 @@ use crate::steps::replica_checks::{Consent, check_usable_alone};
 use crate::steps::{allocator, guest, mirror};
 use crate::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, last_stage};
 
-/// What is done, in Ganeti's sentences.
+/// The words for an operation in Ganeti's error messages.
 #[derive(Clone, Copy)]
 pub(crate) struct Words {
-    /// `does not allow …`
+    /// Completes `does not allow …`.
     pub(crate) what: &'static str,
-    /// `cannot be … to arbitrary nodes`
+    /// Completes `cannot be … to arbitrary nodes`.
     pub(crate) done: &'static str,
 }
 
-/// An opcode that gives an instance to another node.
+/// An opcode that moves an instance to another node.
 pub(crate) trait Moves: LogicalUnit + Clone {
-    /// What it does.
+    /// The words for this operation in error messages.
     const WORDS: Words;
 
     fn name(&self) -> &InstanceName;
-    /// The node that is asked for.
+    /// The requested target node, if any.
     fn target_node(&self) -> Option<&NodeName>;
-    /// Who chooses it if it is not named.
+    /// The allocator that selects the target if none is requested.
     fn iallocator(&self) -> Option<&String>;
-    /// The same to this node.
+    /// Returns a copy of the opcode with this target node.
     fn to(&self, node: NodeName) -> Self;
 }
 
-/// The instance of an opcode, and the node that takes it over.
+/// Looks up the instance of an opcode and its target node.
 pub(crate) fn find<'a, M: Moves>(
     op: &M,
     state: &'a ClusterState,
@@ -78,8 +78,8 @@ fn nothing_to_choose(template: DiskTemplate, words: Words) -> Fault {
     Fault::new(FaultCode::WrongInput, text)
 }
 
-/// The node that takes an instance over: the one with the secondary replicas of its disks, or,
-/// where every node sees the same disks, the one that was asked for.
+/// Determines the target node: the secondary node for mirrored disks, or the requested node for
+/// shared disks.
 fn target<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -116,7 +116,7 @@ fn target<'a>(
     }
 }
 
-/// The instance, then all nodes that have something of it or will, or might.
+/// Locks the instance, then its nodes and all possible targets.
 pub(crate) fn locks(op: &impl Moves, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
     guest::find(state, op.name())?;
     if stage == 0 {
@@ -130,8 +130,8 @@ pub(crate) fn locks(op: &impl Moves, stage: u32, state: &ClusterState) -> Result
     Ok(last_stage(guest::node_locks(nodes.into_iter())))
 }
 
-/// The hook of an opcode that moves an instance: on the master and on all its nodes, old and new.
-/// While the new one is not chosen it may be any.
+/// The hook of an opcode that moves an instance. It runs on the master, the instance's nodes and
+/// the target node, or on all possible targets while none is selected.
 pub(crate) fn hook(hook: &'static str, op: &impl Moves, state: &ClusterState) -> Option<Hook> {
     let (instance, targets) = match target_node::open(op, state) {
         Some(instance) => (instance, target_node::targets(state, instance)),
@@ -141,7 +141,7 @@ pub(crate) fn hook(hook: &'static str, op: &impl Moves, state: &ClusterState) ->
     Some(Hook::on(hook, HookObject::Instance, nodes.collect()))
 }
 
-/// What its scripts are told: from where to where, before and after in the same words.
+/// The hook environment with the old and new nodes, which is the same for pre and post hooks.
 pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
     let env = states.instance(op.name());
     let before = states.before;
@@ -156,41 +156,41 @@ pub(crate) fn hook_env(states: &HookStates<'_>, op: &impl Moves) -> HookEnv {
         .set("NEW_SECONDARY", new_secondary)
 }
 
-/// What was decided.
+/// The plan of a failover.
 #[derive(Serialize, Deserialize)]
 pub struct Failover {
-    /// The instance as it was.
+    /// The instance before the failover.
     instance: Instance,
     source: Node,
-    /// Whether that node can stop the guest. If not, somebody has said that it is down.
+    /// Whether the source node can stop the guest. If not, it is marked offline.
     source_answers: bool,
     target: Node,
-    /// The guest under its new epoch.
+    /// The guest's spec with its new epoch.
     spec: GuestSpec,
-    /// Whether the disks in `lost` are used although they may lack something.
+    /// Whether the disks in `lost` are used although they may have missed writes.
     forced: bool,
-    /// What is left on the new node of an old run.
+    /// The epoch of an outdated guest that remains on the target node.
     left: Option<RunEpoch>,
-    /// The steps that end what migrations have left on any node.
+    /// The steps that stop the remnants of migrations on any node.
     leftovers: Vec<Step>,
-    /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
-    /// they give the new one nothing.
+    /// The replicas on the source node that are inactive, for example after a reboot, and so cannot
+    /// sync to the target. `None` if the source node is unreachable.
     asleep: Option<Replicas>,
-    /// The same on the new node.
+    /// The inactive replicas on the target node.
     inactive: Replicas,
-    /// The steps that keep nodes which cannot be asked from writing to shared disks.
+    /// The steps that keep unreachable nodes from writing to shared disks.
     fences: Vec<Step>,
-    /// The disks whose replica on the old node cannot be compared with the other one.
+    /// The indexes of the disks whose source replica cannot be compared with the target replica.
     lost: Vec<u32>,
     growths: Unfinished,
-    /// Lines for the job's log, said first.
+    /// The first lines for the job log.
     pub(crate) notes: Vec<String>,
-    /// Whether its new node was chosen among all.
+    /// Whether an allocator selected the target, in which case all nodes are locked.
     chosen: bool,
 }
 
 impl Failover {
-    /// The same to a node that was chosen among all, which is said first.
+    /// Records that an allocator selected the target. `message` becomes the first log line.
     pub(crate) fn chosen(mut self, says: String) -> Self {
         self.notes.insert(0, says);
         self.chosen = true;
@@ -202,16 +202,17 @@ impl Failover {
     }
 }
 
-/// What may be ignored.
+/// The checks that the opcode overrides.
 #[derive(Clone, Copy)]
 pub(crate) struct Ignored {
-    /// That disks lack something on the new node, or may.
+    /// Whether the target's replicas may be used if they have, or may have, missed writes.
     pub(crate) consistency: Consent,
-    /// That the policy does not allow the instance.
+    /// Whether policy violations only cause a warning.
     pub(crate) policy: bool,
 }
 
-/// What is asked of both nodes. Also one that is marked offline may be alive, and run the guest.
+/// The queries for a failover. They include a source that is marked offline, because it may still
+/// be running the guest.
 pub(crate) fn facts(
     state: &ClusterState,
     instance: &Instance,
@@ -232,7 +233,7 @@ pub(crate) fn facts(
     Ok(queries)
 }
 
-/// Decides.
+/// Checks that the failover is possible, and plans it.
 pub(crate) fn check(
     state: &ClusterState,
     facts: &Facts,
@@ -270,7 +271,8 @@ pub(crate) fn check(
     let left = left_over(facts, instance, target)?;
     let inactive = Replicas::of(instance, target.uuid).inactive(facts);
     let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
-    // A lock that never ends can be overridden. Scripts often force, and still get the blocklist.
+    // Forcing overrides a lease that never expires. It does not skip the blocklist, because scripts
+    // often force.
     let skips_lease = forced && instance.disk_template.features().fencing == Fencing::LockLease;
     let fences = if is_unconfirmed && !skips_lease {
         fence::steps(instance, target.uuid)
@@ -302,7 +304,7 @@ pub(crate) fn check(
     })
 }
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's job log line for a stopped instance.
 const NO_MEMORY: &str = " - INFO: Not checking memory on the secondary node as instance will not \
                          be started";
 
@@ -330,8 +332,8 @@ fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<St
     ))
 }
 
-/// Whether the old node can stop the guest. Its silence proves nothing: the guest may run on. Only
-/// of a node that is marked offline somebody has said that it does not.
+/// Whether the source node can stop the guest. An unreachable node may still be running it, so that
+/// is an error unless the node is marked offline.
 fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<bool, Fault> {
     if let Some(Fact::Unreachable { reason }) =
         facts.get(source.uuid, &guest::guest_query(instance))
@@ -351,7 +353,7 @@ fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<b
     guest::running(facts, instance, source).map(|_| true)
 }
 
-/// An old run of the instance that is left on its new node. A newer one is no rest.
+/// Returns the epoch of an outdated guest on the target node. Fails if the guest there is current.
 pub(crate) fn left_over(
     facts: &Facts,
     instance: &Instance,
@@ -370,14 +372,14 @@ pub(crate) fn left_over(
     }
 }
 
-/// Steps, and the lines that the next of them will say.
+/// Collects steps, and attaches pending job log lines to the next step that is added.
 pub(crate) struct Script {
     pub(crate) steps: Vec<Step>,
     lines: Vec<String>,
 }
 
 impl Script {
-    /// None yet, and the first lines.
+    /// Creates a builder without steps and with these pending lines.
     pub(crate) fn saying(lines: Vec<String>) -> Self {
         Self { steps: Vec::new(), lines }
     }
@@ -395,7 +397,7 @@ impl Script {
         self.steps.push(step);
     }
 
-    /// Says what is left to be said.
+    /// Adds a no-op step for the pending lines, if there are any.
     pub(crate) fn end(&mut self) {
         if !self.lines.is_empty() {
             self.add(Step::new("end".to_owned(), Act::Wait { duration: Millis(0) }));
@@ -406,7 +408,8 @@ impl Script {
         steps.into_iter().for_each(|step| self.add(step));
     }
 
-    /// All of them. Where the new node was chosen among all, the others are free from the first on.
+    /// Returns the steps. If an allocator selected the target, the first step releases the locks on
+    /// the other nodes.
     pub(crate) fn steps_of(mut self, instance: &Instance, to: &Node, chosen: bool) -> Vec<Step> {
         if let Some(first) = self.steps.first_mut().filter(|_| chosen) {
             let nodes = instance.nodes().chain([to.uuid]);
@@ -424,8 +427,8 @@ fn offline_warning(instance: &Instance, source: &Node) -> String {
     )
 }
 
-/// All its steps. Once the instance belongs to its new node it stays there, whatever becomes of its
-/// start.
+/// Returns the steps of a failover. Once the instance is assigned to the target node it stays
+/// there, even if its start fails.
 pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
@@ -433,7 +436,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.add_all(plan.leftovers.iter().cloned());
     let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
     let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
-    // Also for a stopped instance: at its next start the old node may be gone.
+    // Also checked for a stopped instance, because the source node may be gone at its next start.
     script.say(if is_up || instance.secondary.is_some() {
         "* checking disk consistency between source and target"
     } else {
@@ -446,7 +449,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.add_all(there.follow());
     script.add_all(there.await_sync());
     if !plan.forced {
-        // One that is not running only says after its start whether it is complete.
+        // An inactive replica only reports whether it is consistent after it has been activated.
         let unchecked = if *source_answers { &heirs } else { &plan.inactive };
         script.add_all(unchecked.change(&ReplicaChange::Verify));
     }
@@ -458,7 +461,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     } else {
         script.say(offline_warning(instance, source));
     }
-    // A stop is done when the guest has ended, also if a disk stayed open.
+    // The stop succeeds once the guest has exited, even if a disk stayed open.
     script.add_all(here.follow());
     // The link may have failed while the guest wrote its last blocks.
     script.add_all(there.await_sync().into_iter().filter(|_| is_up));
@@ -468,7 +471,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     if *source_answers {
         script.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
     }
-    // Before the configuration changes: afterwards no command could repeat it.
+    // This must precede the configuration change, after which no command could repeat it.
     if plan.forced {
         script.add_all(heirs.force());
     }
@@ -480,7 +483,7 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
         Handover::WithoutPeer
     }));
     let mut assign = give(instance, source, target, spec.epoch, *source_answers);
-    // In the same entry: the old node may have reported lone writes since the check.
+    // Use the same log entry: the source may have reported unreplicated writes since the check.
     if let Act::Config(deltas) = &mut assign.act {
         deltas.extend(handovers);
     }
@@ -495,8 +498,8 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.steps_of(instance, target, plan.chosen)
 }
 
-/// The configuration says from then on that the instance is on `target`, in this run of it; the
-/// replicas of its disks change their places. `stopped`: the old node runs nothing of it any more.
+/// The step that makes `target` the primary node in `epoch`, and swaps the roles of the replicas.
+/// `stopped` means that the source node no longer runs the guest.
 pub(crate) fn give(
     instance: &Instance,
     source: &Node,
@@ -514,7 +517,7 @@ pub(crate) fn give(
     Step::new(format!("assign the instance to node {}", target.name), act).settles()
 }
 
-/// Ends an old run, and no other.
+/// The step that stops the guest with this epoch, and no other.
 pub(crate) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> Step {
     let stop = InstanceStop {
         instance: instance.uuid,

@@ -1,6 +1,7 @@
-//! Whether a replica may be used without its peer, and whether one may be deleted.
+//! Checks whether a replica may be used without its peer, and whether it may be deleted.
 //!
-//! The log checks the first again when a node asks. Here it is checked before anything happens.
+//! The state machine repeats the first check when a node asks for permission. The check here lets
+//! an opcode fail before it changes anything.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::Rejection;
@@ -13,18 +14,18 @@ use super::guest;
 use super::mirror::Replicas;
 use crate::{need, wrong_state};
 
-/// Who takes a replica into use whose peer cannot be asked.
+/// Who authorizes the use of a replica whose peer is unreachable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consent {
-    /// A program, which must not risk any write.
+    /// Automatic failover, which must not risk losing any write.
     Unattended,
-    /// An operator, who is warned if the log cannot rule out a loss.
+    /// An operator, who is warned if the recorded state cannot rule out a loss.
     Operator,
     /// An operator who has accepted the loss.
     Forced,
 }
 
-/// Asks the online nodes of an instance about their replicas.
+/// The queries for the replicas on the primary node and on an online secondary node.
 pub(crate) fn queries(state: &ClusterState, instance: &Instance) -> Vec<(NodeUuid, FactQuery)> {
     let mut queries: Vec<_> = Replicas::of(instance, instance.primary).queries().collect();
     if let Some(secondary) = guest::online_secondary(state, instance) {
@@ -103,7 +104,7 @@ pub(crate) fn check_usable_alone(
     Ok(Some(format!(" - WARNING: {warning}")))
 }
 
-/// Whether the replicas of a disk refuse each other.
+/// Whether a replica of the disk is `StandAlone`, which indicates a split brain.
 pub(crate) fn is_split(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
     let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
     states.any(|found| found.trouble == Some(ReplicaTrouble::StandAlone))
@@ -136,7 +137,7 @@ pub(crate) fn check_expendable(
     )))
 }
 
-/// Asks nodes that had a copy with writes of its own whether they still have it.
+/// The queries that check whether `node` still has old copies that may contain unreplicated writes.
 pub(crate) fn old_copy_queries(
     state: &ClusterState,
     instance: &Instance,
@@ -146,7 +147,8 @@ pub(crate) fn old_copy_queries(
     disks.map(|disk| (node, Question::disk_room(instance.volume(disk, node)).into())).collect()
 }
 
-/// A new replica would overwrite an old copy, because their volumes have the same name.
+/// Checks that `node` has no old copy. A new replica would overwrite it, because the volumes have
+/// the same name.
 pub(crate) fn check_no_old_copy(
     state: &ClusterState,
     facts: &Facts,

@@ -1,7 +1,7 @@
-//! Where an instance goes that every node can run, when no node is named (rows S90, S94, X158).
+//! Selects the target node for an instance with shared disks, if the opcode names none.
 //!
-//! Each node that takes instances is asked what it would be asked if it had been named, so that the
-//! allocator chooses among those to which the instance can really go.
+//! Every allocable node is checked as if it had been named, so that the allocator only selects
+//! among nodes that can really take the instance.
 
 use std::collections::HashSet;
 
@@ -16,20 +16,20 @@ use super::relocation::Moves;
 use crate::steps::allocator::{Choice, Wanted, allocator, takers};
 use crate::steps::{allocator, guest};
 
-/// The instance for which a node is to be chosen. None if it is named, or known from where the
-/// disks are.
+/// Returns the instance if its target must be selected. `None` if the opcode names the target or
+/// the disk template determines it.
 pub(crate) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a Instance> {
     let instance = state.instance_by_name(op.name())?;
     (op.target_node().is_none() && instance.disk_template.is_everywhere()).then_some(instance)
 }
 
-/// The nodes to which it may go.
+/// The possible target nodes.
 pub(crate) fn targets(state: &ClusterState, instance: &Instance) -> Vec<NodeUuid> {
     let all = takers(state).into_iter().map(|node| node.uuid);
     all.filter(|node| *node != instance.primary).collect()
 }
 
-/// What is asked where any of the targets is named, and what allocators are told.
+/// The opcode's queries for every possible target, and the queries that the allocator needs.
 pub(crate) fn facts<M: Moves>(
     op: &M,
     state: &ClusterState,
@@ -49,8 +49,7 @@ pub(crate) fn facts<M: Moves>(
     Ok(queries)
 }
 
-/// The choice that is to be made, among all nodes of which nothing would be said if they were
-/// named.
+/// Builds the allocation request. Its candidates are the nodes for which the opcode's check passes.
 pub(crate) fn choice<'a, M: Moves>(
     op: &'a M,
     state: &'a ClusterState,
@@ -70,7 +69,7 @@ pub(crate) fn choice<'a, M: Moves>(
         if let [(_, first), others @ ..] = refusals.as_slice()
             && others.iter().all(|(_, fault)| fault == first)
         {
-            // It is not about the nodes.
+            // The error is the same for all nodes, so it does not depend on the target.
             return Err(first.clone());
         }
         let reason = |(name, fault): &(&NodeName, Fault)| format!("{name}: {}", fault.one_line());
@@ -85,7 +84,7 @@ pub(crate) fn choice<'a, M: Moves>(
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
 }
 
-/// What a program is asked, if one is to choose.
+/// The query that runs the allocator, if it is external.
 pub(crate) fn more_facts<M: Moves>(
     op: &M,
     state: &ClusterState,
@@ -95,7 +94,7 @@ pub(crate) fn more_facts<M: Moves>(
     allocator::question(op.iallocator(), state, || choice(op, state, instance, facts))
 }
 
-/// The opcode with the node that was chosen, and what is said of that.
+/// Runs the allocator. Returns the opcode with the selected target, and a line for the job log.
 pub(crate) fn chosen<M: Moves>(
     op: &M,
     state: &ClusterState,

@@ -1,6 +1,6 @@
-//! Wipes disks (D59, P53).
+//! Steps that wipe disks.
 //!
-//! Each part of a disk is a step, so that a crash costs one part and the job can show its progress.
+//! Each chunk is one step, so that a crash only repeats one chunk and the job can show progress.
 
 use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::ids::NodeUuid;
@@ -10,21 +10,21 @@ use gantry_model::units::MiB;
 
 use crate::steps::disk_sizes::{allocated_disk, reads_as_zeros};
 
-/// A part is a tenth of its disk, as in Ganeti.
+/// A chunk is a tenth of its disk, as in Ganeti.
 const PARTS: u64 = 10;
 
-/// Largest part, as in Ganeti. Lower makes more entries in the log than there is news, higher makes
-/// a call that a crash repeats for minutes.
+/// The largest chunk, as in Ganeti. Smaller chunks add log entries that show little progress;
+/// larger ones make a crash repeat minutes of work.
 const PART_MAX: MiB = MiB(1024);
 
-/// Up to this size a wipe is one step: attaching the disk for each part would take longer.
+/// Up to this size a wipe is one step, because attaching the disk for each chunk would take longer.
 const WHOLE_MAX: MiB = MiB(256);
 
-/// Most parts of one disk: with 16 disks the steps stay below the limit of an opcode. Larger disks
-/// have larger parts.
+/// The maximum number of chunks per disk, which keeps 16 disks below an opcode's step limit. Larger
+/// disks get larger chunks.
 const PARTS_MAX: u64 = 50;
 
-/// One step for each part of each disk.
+/// One step for each chunk of each disk.
 pub(crate) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
     let mut steps: Vec<Step> =
         disks.flat_map(|disk| wipe_parts(&disk, MiB(0), node.uuid)).collect();
@@ -44,7 +44,7 @@ pub(crate) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step
     instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done)).flat_map(wipe).collect()
 }
 
-/// One step for each part of a disk from `start` on.
+/// One step for each chunk of a disk, beginning at `start`.
 pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
         let name = format!("wipe disk {} from offset {offset}", disk.index);
@@ -57,7 +57,7 @@ pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step>
     }
 }
 
-/// Where each part begins and how large it is.
+/// The offset and size of each chunk.
 pub(crate) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
     let all = end.0.saturating_sub(start.0);
     let part = (all / PARTS).clamp(1, PART_MAX.0).max(all.div_ceil(PARTS_MAX));

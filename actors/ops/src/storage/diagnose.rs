@@ -1,4 +1,4 @@
-//! OP_EXT_STORAGE_DIAGNOSE (rows O58, X60): which providers work on which nodes.
+//! OP_EXT_STORAGE_DIAGNOSE: reports which external storage providers work on which nodes.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +17,17 @@ use serde_json::{Map, Value, json};
 use crate::node::asked::{Asked, check_fields, warnings};
 use crate::{LogicalUnit, one_stage};
 
-/// What was found.
+/// The result of the query.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     rows: Vec<Vec<Value>>,
-    /// Nodes that could not be asked, and why.
+    /// The errors of the nodes that could not be queried.
     silent: Vec<String>,
 }
 
 type Answers<'a> = [(&'a Node, &'a Vec<ProviderReport>)];
 
-/// One column for one provider. A node uses the first directory with its name.
+/// Computes one field for one provider. A node uses the first provider directory with that name.
 fn cell(state: &ClusterState, answers: &Answers<'_>, name: &str, field: &str) -> Value {
     let first = |all: &'_ [ProviderReport]| all.iter().find(|it| it.name == name).cloned();
     let usable = |all| first(all).filter(|it| it.problem.is_none());

@@ -1,3 +1,3 @@
-//! Units on external storage providers.
+//! Logical units for external storage providers.
 
 mod diagnose;

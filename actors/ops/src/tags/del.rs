@@ -1,4 +1,4 @@
-//! OP_TAGS_DEL (rows O65, C22, C84, C123).
+//! OP_TAGS_DEL: removes tags from an object.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! OP_TAGS_GET (row O62).
+//! OP_TAGS_GET: lists the tags of an object.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

@@ -1,4 +1,4 @@
-//! Units on tags, and what both share: whose tags are meant, under which lock (rows O64, O65).
+//! Logical units for tags, and their shared object lookup and locking.
 
 mod del;
 mod list;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::one_stage;
 use crate::steps::guest;
 
-/// What was decided.
+/// The object whose tags change.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     object: Tagged,
@@ -33,7 +33,7 @@ fn check_arguments(tags: &[String]) -> Result<(), Fault> {
     check_tags(tags).map_err(|error| invalid(&error))
 }
 
-/// The object alone; changes of the cluster's tags exclude each other in the log, nothing else.
+/// Locks only the tagged object. Cluster tags need no lock: the Raft log serializes their changes.
 fn locks(object: &TagObject, state: &ClusterState) -> Result<LockStage, Fault> {
     let lock = match resolve(object, state)? {
         Tagged::Cluster => None,

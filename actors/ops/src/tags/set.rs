@@ -1,4 +1,4 @@
-//! OP_TAGS_SET (rows O64, C21, C83, C122).
+//! OP_TAGS_SET: adds tags to an object.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! OP_TEST_ALLOCATOR (rows O67, C35): what an allocator would be given, or what it would answer.
+//! OP_TEST_ALLOCATOR: shows the input or the output of an allocator.
 //!
 //! It takes no locks on nodes, because nothing is done with the answer.
 
@@ -16,11 +16,11 @@ use crate::steps::allocator::{Choice, Leaving, Wanted, check_iallocator, takers}
 use crate::steps::{allocator, evacuation, guest};
 use crate::{LogicalUnit, one_stage, wrong_input, wrong_state};
 
-/// Most new instances of one request, as in a batch.
+/// The maximum number of new instances per request, as in a batch creation.
 const COUNT_MAX: u32 = 200;
 
-/// Longest text of the result. It is stored in the job, and so in every snapshot until the job is
-/// archived. This is enough for about 1,500 instances.
+/// The maximum length of the result. It is stored in the job, and so in every snapshot until the
+/// job is archived. This is enough for about 1,500 instances.
 const TEXT_BYTES_MAX: usize = 768 * 1024;
 
 fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<InstanceCreate>, Fault> {
@@ -78,7 +78,7 @@ fn choice<'a>(
 }
 
 impl LogicalUnit for TestAllocator {
-    /// The text.
+    /// The allocator's input or output.
     type Plan = String;
     const UPDATES_CONFIG: bool = false;
 

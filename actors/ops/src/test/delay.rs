@@ -1,4 +1,4 @@
-//! OP_TEST_DELAY (rows O66, C33).
+//! OP_TEST_DELAY: waits on the master and on nodes, for testing.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
@@ -14,12 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LogicalUnit, need, one_stage};
 
-/// What was decided.
+/// Where to wait.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     /// The nodes to wait on, in order.
     nodes: Vec<NodeUuid>,
-    /// The socket of one that can be cut short, and the node that has it. It waits nowhere else.
+    /// For an interruptible delay, the node and the path of its socket. It then waits only there.
     socket: Option<(NodeUuid, String)>,
 }
 
@@ -72,7 +72,7 @@ impl LogicalUnit for TestDelay {
         Ok(Plan { nodes, socket: Some((master.uuid, path)) })
     }
 
-    /// One that was cut short is the last.
+    /// An interrupted wait is the last step.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let rounds = 0..self.repeat.max(1);
         let mut steps: Vec<Step> = match &plan.socket {

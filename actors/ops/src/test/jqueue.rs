@@ -1,4 +1,4 @@
-//! OP_TEST_JQUEUE (rows O68, C36).
+//! OP_TEST_JQUEUE: writes lines to the job log and optionally fails, to test the job queue.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -11,7 +11,7 @@ use gantry_model::units::Millis;
 
 use crate::{LogicalUnit, one_stage};
 
-/// Each line is a step, and so an entry of the log.
+/// The maximum number of lines. Each line is a step, and so an entry in the Raft log.
 const LINES_MAX: usize = 100;
 
 impl LogicalUnit for TestJqueue {

@@ -1,4 +1,4 @@
-//! Units for tests.
+//! Logical units for testing and debugging a cluster.
 
 mod allocator;
 mod delay;

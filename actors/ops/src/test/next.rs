@@ -1,4 +1,4 @@
-//! OP_TEST_NEXT: what only the test-only next version can do.
+//! OP_TEST_NEXT, an opcode that exists only with the test feature `next-version`.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LogicalUnit, one_stage};
 
-/// What was decided.
+/// The note that the job returns as its result.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     note: String,

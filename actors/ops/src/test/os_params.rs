@@ -1,4 +1,4 @@
-//! OP_TEST_OS_PARAMS (rows O69, C37). Unlike Ganeti's, it never logs the values.
+//! OP_TEST_OS_PARAMS. Unlike Ganeti, Gantry never logs the parameter values.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

@@ -1,4 +1,4 @@
-//! Advice on the cluster's defaults for KVM (row H170). It never makes `verify` fail.
+//! Advice on the cluster's KVM defaults. It never makes `verify` fail.
 //!
 //! Ganeti also warns about an unset CPU type and machine type. Gantry chooses both so that guests
 //! can migrate.
@@ -6,7 +6,7 @@
 use gantry_model::config::Cluster;
 use gantry_model::params::{DiskType, HypervisorKind, NicType, SecurityModel};
 
-/// Ganeti's default in MiB/s, a quarter of a gigabit link.
+/// Ganeti's default migration bandwidth in MiB/s, a quarter of a gigabit link.
 const GANETI_BANDWIDTH: u32 = 32;
 
 pub(super) fn of(cluster: &Cluster) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Checks of the configuration alone (rows V1, V2).
+//! Checks that need only the cluster configuration.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::steps::guest;
 
 const DAY_S: u64 = 24 * 3600;
 
-/// Ganeti's limits for the days that a certificate has left.
+/// Ganeti's thresholds for the remaining validity of a certificate.
 const EXPIRY_WARNING_DAYS: u64 = 30;
 const EXPIRY_ERROR_DAYS: u64 = 7;
 
-/// The problem of a certificate that expires soon. `what` is its subject.
+/// Returns a problem if the certificate has expired or expires soon. `subject` names it.
 pub(super) fn expiry(code: Code, what: &str, left_s: u64, fix: String) -> Option<Problem> {
     let limits = [EXPIRY_ERROR_DAYS, EXPIRY_WARNING_DAYS];
     let days = limits.into_iter().find(|days| left_s < days * DAY_S)?;
@@ -28,7 +28,7 @@ pub(super) fn expiry(code: Code, what: &str, left_s: u64, fix: String) -> Option
     Some(Problem::new(code, text, fix).error_if(days == EXPIRY_ERROR_DAYS))
 }
 
-/// The part of a verdict that belongs to no group.
+/// Runs the cluster-wide checks, whose findings belong to no node group.
 pub fn config(state: &ClusterState, work: &Work, now: Timestamp) -> Result<VerdictPart, Fault> {
     let cluster = guest::cluster(state)?;
     let mut found = Findings::default();

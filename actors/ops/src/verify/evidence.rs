@@ -1,4 +1,4 @@
-//! What nodes are asked for `verify`, and which of their answers count.
+//! The health checks that `verify` sends to nodes, and the evidence built from their answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -19,12 +19,12 @@ use gantry_model::rpc::report::ReportEvent;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Checkup, Code, DiskDefect, Examination};
 
-/// Which disks are looked for.
+/// Selects the disks whose existence is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Those that cost no program each.
+    /// Only disks that can be checked without running a program for each.
     Routine,
-    /// Those in Ceph and Gluster too.
+    /// Also disks in Ceph and Gluster.
     Live,
 }
 
@@ -38,7 +38,7 @@ impl Depth {
     }
 }
 
-/// What running jobs have begun to change.
+/// The instances and nodes that running jobs have started to change.
 #[derive(Clone, Debug, Default)]
 pub struct Work {
     pub instances: BTreeSet<InstanceName>,
@@ -46,7 +46,7 @@ pub struct Work {
 }
 
 impl Work {
-    /// Adds the work that is under way in a state.
+    /// Adds the instances and nodes that the unfinished jobs in `state` are changing.
     pub fn and(mut self, state: &ClusterState) -> Self {
         let ops =
             state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|it| &it.ops);
@@ -68,7 +68,7 @@ impl Work {
     }
 }
 
-/// What each online node that `wanted` selects is to examine.
+/// Builds the health check for each online node that `is_selected` accepts.
 pub fn checkups(
     state: &ClusterState,
     depth: Depth,
@@ -116,11 +116,11 @@ pub fn checkups(
     all
 }
 
-/// How many of the following nodes of its group each node connects to: between calls, and with
-/// `--live`. All pairs would be 10,000 handshakes for 100 nodes.
+/// The number of following nodes in its group that each node connects to in a routine check.
+/// Checking all pairs would take 10,000 handshakes for 100 nodes.
 const NEIGHBORS: (usize, usize) = (2, 32);
 
-/// Gives each node that runs guests its neighbors.
+/// The number of following nodes in its group that each node connects to with `--live`.
 fn introduce(state: &ClusterState, depth: Depth, all: &mut BTreeMap<NodeUuid, Checkup>) {
     let n_neighbors = if matches!(depth, Depth::Live) { NEIGHBORS.1 } else { NEIGHBORS.0 };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
@@ -168,18 +168,19 @@ fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[S
 pub(super) struct ExaminationFailure {
     /// The code under which `verify` reports it.
     pub(super) code: Code,
-    /// What the node, or the link to it, has said.
+    /// The error message from the node or from the connection to it.
     pub(super) reason: String,
 }
 
-/// A node's answer to a checkup.
+/// A node's answer to a health check.
 #[derive(Debug)]
 pub struct Examined {
-    /// The master's clock when it arrived.
+    /// The master's time when the answer arrived.
     pub at: Timestamp,
-    /// Identifies the checkup; `None` if a job was at work there, and a part of the answer is void.
+    /// A hash of the request. `None` if a job was changing the node, which makes part of the answer
+    /// unreliable.
     asked: Option<u64>,
-    /// Without its `disks`; or why there is no answer.
+    /// The node's report, with its `disks` moved to the field below, or the reason for the failure.
     pub(super) found: Result<Examination, ExaminationFailure>,
     pub disks: BTreeMap<DiskUuid, DiskDefect>,
 }
@@ -191,7 +192,7 @@ fn digest(checkup: &Checkup) -> u64 {
 }
 
 impl Examined {
-    /// `is_calm` is false if a job may have changed the node while it looked.
+    /// Records an answer. `is_stable` is false if a job may have changed the node during the check.
     pub fn new(checkup: &Checkup, answer: Fact, at: Timestamp, is_calm: bool) -> Self {
         let mut found = match answer {
             Fact::Examination(found) => Ok(*found),
@@ -213,39 +214,39 @@ impl Examined {
         Self { at, asked: is_calm.then(|| digest(checkup)), found, disks }
     }
 
-    /// Whether it is the complete answer to this checkup.
+    /// Whether this is a complete answer to `check`.
     pub fn answers(&self, checkup: &Checkup) -> bool {
         self.asked == Some(digest(checkup))
     }
 
-    /// Whether the node has missed a neighbor, which may only have been restarting.
+    /// Whether the node could not reach a neighbor. The neighbor may just have been restarting.
     pub fn has_missed_a_neighbor(&self) -> bool {
         self.found.as_ref().is_ok_and(|found| !found.unreached.is_empty())
     }
 
-    /// Drops what was found about a disk that a job was changing.
+    /// Drops the result for a disk that a job was changing.
     pub fn forget(&mut self, disk: DiskUuid) {
         self.disks.remove(&disk);
     }
 
-    /// Why the node gave no answer.
+    /// Why the health check failed, if it did.
     pub fn failure(&self) -> Option<&str> {
         self.found.as_ref().err().map(|failure| failure.reason.as_str())
     }
 }
 
-/// What is known of the nodes.
+/// The observed state and health check results that the checks evaluate.
 pub struct Evidence {
     pub picture: Arc<Picture>,
     pub examined: BTreeMap<NodeUuid, Arc<Examined>>,
-    /// Nodes that are being examined again, and were not waited for any longer.
+    /// Nodes whose new health check did not finish in time.
     pub overdue: BTreeSet<NodeUuid>,
     pub work: Work,
     pub depth: Depth,
 }
 
 impl Evidence {
-    /// What a job asks these nodes, for [`Evidence::of_facts`].
+    /// The queries that a job sends to `nodes`. Pass the answers to [`Evidence::of_facts`].
     pub fn queries(
         state: &ClusterState,
         depth: Depth,
@@ -291,7 +292,7 @@ impl Evidence {
         Self { picture: Arc::new(picture), examined, overdue: BTreeSet::new(), work, depth }
     }
 
-    /// What a node has found, unless it is offline or out of reach by now.
+    /// A node's successful health check, unless the node is now offline or unreachable.
     pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &Examination)> {
         let examined = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
         Some((examined, examined.found.as_ref().ok()?))

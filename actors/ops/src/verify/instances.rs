@@ -1,4 +1,4 @@
-//! Checks of the instances of a group (rows V7 to V16).
+//! Checks of the instances in a node group.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::steps::policy::violations;
 pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
     let Scope { state, cluster, evidence, group, .. } = scope;
     let policy = Defaults { cluster, group: Some(group) }.policy();
-    // The nodes of one that is being merged are offline, and nothing but the merge may mend that.
+    // An instance that is being merged has offline nodes, and only the merge may repair that.
     let is_settled = |it: &Instance| {
         !evidence.work.instances.contains(&it.name) && !it.tags.iter().any(is_merge_tag)
     };
@@ -80,7 +80,7 @@ fn guest(scope: &Scope<'_>, instance: &Instance, condition: &Condition<'_>, foun
     }
     for node in &condition.wrong_nodes {
         let text = format!("instance should not run on node {}", scope.state.name_of_node(*node));
-        // After an unfinished migration that may be the only guest.
+        // After an unfinished migration, this may be the instance's only running guest.
         let fix = match instance.open_migration {
             Some(_) => format!("run `gnt-instance migrate --cleanup {name}`"),
             None => format!("run `gantry local stop --force {name}` there"),
@@ -93,7 +93,7 @@ fn troubles(instance: &Instance, condition: &Condition<'_>, found: &mut Findings
     let name = instance.name.as_str();
     for &(disk, trouble) in &condition.troubles {
         let (is_error, text) = match trouble {
-            // Its replicas only need to be connected when it starts.
+            // The replicas of a stopped instance need not be connected.
             DiskTrouble::Disconnected if instance.admin_state != AdminState::Up => continue,
             DiskTrouble::Syncing { .. } => (
                 false,
@@ -187,7 +187,7 @@ fn of_defect(
             };
             Problem::new(Code::InstanceMissingDisk, format!("{} is missing", subject()), fix)
         }
-        // A replica is no larger than it was set up, whatever its volume has.
+        // A DRBD device keeps its configured size even if its backing volume is larger.
         DiskDefect::Size(size)
             if *size > disk.size && disk.growth.is_none() && !disk.template().is_mirrored() =>
         {

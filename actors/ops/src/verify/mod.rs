@@ -1,7 +1,8 @@
-//! The checks of `gnt-cluster verify` (rows V1 to V58). They are pure, and the same for the
-//! master's continuous look and for the jobs of `--live`; only their [`Evidence`] differs.
+//! The checks of `gnt-cluster verify`.
 //!
-//! A check never reports what a running job has left half done.
+//! The checks are pure functions. The master's continuous health check and the jobs of `--live`
+//! share them and differ only in their [`Evidence`]. A check never reports a state that a running
+//! job has left half finished.
 
 mod assessment;
 mod config;
@@ -30,15 +31,16 @@ pub use self::evidence::{Depth, Evidence, Examined, Work, checkups};
 use super::one_stage;
 use crate::steps::{allocator, guest};
 
-/// Most findings of one code in one part. More would bury the others, and may not fit a message.
+/// The maximum number of findings per code in one part. More would bury the other findings and
+/// might not fit in a message.
 const OF_CODE_MAX: usize = 100;
 
-/// An entry of the cluster's `reserved_lvs`, which must match a whole `group/name`.
+/// Compiles an entry of the cluster's `reserved_lvs`. It must match the whole `group/name`.
 pub fn reserved(text: &str) -> Result<Pattern, PatternError> {
     Pattern::new(text).and_then(|_| Pattern::new(&format!("^(?:{text})$")))
 }
 
-/// One group, and what is known of it.
+/// The node group that is being verified, with everything that its checks need.
 struct Scope<'a> {
     state: &'a ClusterState,
     cluster: &'a Cluster,
@@ -65,7 +67,7 @@ impl Findings {
     }
 }
 
-/// Verifies one group or all of them.
+/// Verifies the node group `only`, or all groups if it is `None`.
 pub fn groups(
     state: &ClusterState,
     evidence: &Evidence,
@@ -106,7 +108,7 @@ pub fn groups(
     Ok(parts.into_values().collect())
 }
 
-/// Row V51, and what was not checked.
+/// Ganeti's "Other Notes", plus counts of the instances that were not checked.
 fn notes(scope: &Scope<'_>) -> Vec<String> {
     let Scope { cluster, evidence, .. } = scope;
     let instances =
@@ -148,7 +150,8 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
     counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect()
 }
 
-/// Keeps [`OF_CODE_MAX`] errors and as many warnings of each code, and notes the rest.
+/// Keeps at most [`OF_CODE_MAX`] errors and as many warnings per code, and counts the rest in a
+/// note.
 pub fn shorten(part: &mut VerdictPart) {
     let mut counts = BTreeMap::<(Code, bool), usize>::new();
     part.findings.retain(|Finding { problem, .. }| {
@@ -163,7 +166,7 @@ pub fn shorten(part: &mut VerdictPart) {
     }
 }
 
-/// The nodes of a group, and those elsewhere that have replicas of its instances.
+/// The nodes of a group, plus the secondary nodes that its instances have in other groups.
 pub(super) fn nodes_of(state: &ClusterState, group: GroupUuid) -> Vec<gantry_model::ids::NodeUuid> {
     let others = state.instances_in(group).filter_map(|instance| instance.secondary);
     let mut nodes: Vec<_> = state.nodes_in(group).map(|node| node.uuid).chain(others).collect();
@@ -172,7 +175,7 @@ pub(super) fn nodes_of(state: &ClusterState, group: GroupUuid) -> Vec<gantry_mod
     nodes
 }
 
-/// Shared locks on a group with its instances and nodes (rows O6, O8).
+/// Shared locks on a group, its instances and its nodes.
 pub(super) fn locks(state: &ClusterState, group: GroupUuid) -> LockStage {
     let instances = state.instances_in(group).map(|instance| LockName::instance(&instance.name));
     let nodes = nodes_of(state, group).into_iter().map(LockName::node);
@@ -180,7 +183,7 @@ pub(super) fn locks(state: &ClusterState, group: GroupUuid) -> LockStage {
     one_stage(names.map(|name| (name, LockMode::Shared)))
 }
 
-/// A step that only writes these lines into the job's log.
+/// Builds a step that only writes `lines` to the job log.
 pub(super) fn report(name: &str, lines: &[String]) -> Step {
     Step::new(name, Act::Wait { duration: Millis(0) }).says_if(super::log_entry(lines))
 }

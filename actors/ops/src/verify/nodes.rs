@@ -1,4 +1,4 @@
-//! Checks of the nodes of a group (rows V3, V17 to V41).
+//! Checks of the nodes in a node group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
     let evidence = scope.evidence;
     let name = node.name.as_str();
     let failure = evidence.examined.get(&node.uuid).and_then(|it| it.found.as_ref().err());
-    // A node that is connected may run guests, and must not be marked offline.
+    // A connected node may be running guests, so do not advise marking it offline.
     let fix = if evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
         "run `gantry doctor` there".to_owned()
     } else {
@@ -121,7 +121,7 @@ fn machine(
 
 fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
     let missed = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
-    // One that the master does not reach either has a finding of its own.
+    // A neighbor that the master cannot reach either gets its own finding.
     for other in missed.filter(|other| scope.evidence.reaches(other)) {
         let name = &other.name;
         let address = &other.address;
@@ -186,7 +186,8 @@ fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
     ))
 }
 
-/// QEMU's lock is the last thing that keeps two guests off one file.
+/// Checks that nodes see each other's file locks. QEMU's image lock is the last protection against
+/// two guests using the same file.
 fn shared_locks(hosts: &[(&Node, &Examination)], found: &mut Findings) {
     let tests: Vec<_> = hosts
         .iter()
@@ -211,7 +212,8 @@ fn shared_locks(hosts: &[(&Node, &Examination)], found: &mut Findings) {
     }
 }
 
-/// An instance can only be installed, renamed or exported on a node that has its definition.
+/// Checks that all nodes have the same OS definitions. An instance can only be installed, renamed
+/// or exported on a node that has its definition.
 fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
     let mut models: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
     for (node, examination) in hosts {
@@ -290,7 +292,7 @@ fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], found: &mut Findi
     }
 }
 
-/// A node that takes no instances, but is the secondary node of one on this node.
+/// Finds a node that cannot take instances but is the secondary of an instance on `node`.
 fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
     let state = scope.state;
     let is_out = |other: &&Arc<Node>| other.offline || other.is_closed();
@@ -309,7 +311,7 @@ pub(super) fn check_placement(
     let group = scope.group.name.as_str();
     let evidence = scope.evidence;
     let balance = || format!("`hbal -L -G {group} -X`");
-    // Without the memory of a node that is about to report, all others would look indispensable.
+    // Until a node has reported its memory, all other nodes would seem to fail N+1.
     let is_known = !scope.nodes.iter().any(|it| !it.offline && evidence.picture.awaits(it.uuid));
     for node in scope.nodes.iter().filter(|node| evidence.reaches(node)) {
         let name = node.name.as_str();

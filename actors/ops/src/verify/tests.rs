@@ -1,4 +1,4 @@
-//! Each check, through the opcodes and on a cluster with one thing wrong.
+//! Tests of each check. They run the opcodes on a cluster with a single defect.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ fn of_group(name: &str) -> OpCode {
     op(name, Value::Object(fields.collect()))
 }
 
-/// Of each finding its level, code and object.
+/// Runs `op` and returns the severity, code and object of each finding.
 fn found_by(rig: &Rig, op: &OpCode) -> Vec<String> {
     let steps = all_steps(op, &rig.check(op).expect("it is never refused"));
     let text = steps[0].says.clone().expect("it reports");
@@ -37,7 +37,7 @@ fn found_by(rig: &Rig, op: &OpCode) -> Vec<String> {
     findings.filter(|line| !line.starts_with("NOTICE")).map(short).collect()
 }
 
-/// What is found after a change to a healthy cluster, in which `web1` runs on nodes 2 and 3.
+/// The findings after a change to a healthy cluster in which `web1` uses nodes 2 and 3.
 fn found_after(change: impl FnOnce(&mut Rig)) -> Vec<String> {
     let mut rig = with_drbd();
     change(&mut rig);

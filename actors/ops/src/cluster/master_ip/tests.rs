@@ -1,4 +1,4 @@
-//! Tests of the units that change the address of the master.
+//! Tests of the opcodes that change the master IP.
 
 use gantry_model::config::{MasterIp, MasterIpChoice};
 use gantry_model::errors::FaultCode;

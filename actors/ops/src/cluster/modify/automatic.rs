@@ -1,5 +1,6 @@
-//! Whether instances can leave dead machines by themselves, and which will not. What then happens
-//! is in [`gantry_engine::state::Fencing`].
+//! Checks for enabling automatic failover.
+//!
+//! The failover itself is described at [`gantry_engine::state::Fencing`].
 
 use std::collections::BTreeSet;
 
@@ -7,11 +8,13 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 
-/// Most instances that are named; the others are counted.
+/// The maximum number of instances that get their own warning. The rest are only counted.
 const NAMED_MAX: usize = 20;
 
-/// Refused where it could do nothing; otherwise the job's log has a line for each instance that
-/// stays.
+/// Returns a warning for each instance that would not fail over.
+///
+/// # Errors
+/// `WrongState` if fewer than three nodes are in use or no node has an `oob_program`.
 pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     if state.others_in_use().count() < 2 {
@@ -41,7 +44,7 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
     Ok(lines)
 }
 
-/// The online nodes that may write to a mirrored disk.
+/// Returns the online nodes that may write to a mirrored disk.
 pub(super) fn writers(state: &ClusterState) -> BTreeSet<NodeUuid> {
     let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
     state.replicas.values().map(|set| set.writer).filter(is_online).collect()

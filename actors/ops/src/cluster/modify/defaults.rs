@@ -1,4 +1,4 @@
-//! Other defaults of parameters, and another policy of instances.
+//! Changes to the default parameters and to the instance policy.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use crate::steps::policy::newly_violating;
 use crate::steps::{firmware, guest};
 use crate::{some_names, wrong_input};
 
-/// Puts the values that the opcode asks for into `new`. Returns lines for the job's log.
+/// Applies the requested defaults and policy to `new`. Returns lines for the job log.
 ///
 /// # Errors
-/// When a value is wrong, or an instance could not have it.
+/// `WrongInput` if a value is invalid, and the fault of the failed check if a value does not suit
+/// an existing instance.
 pub(super) fn change(
     op: &ClusterSetParams,
     state: &ClusterState,
@@ -50,7 +51,7 @@ pub(super) fn change(
     change_policy(op, state, old, new)
 }
 
-/// The defaults of each OS must go together, and must not keep an instance from starting.
+/// Checks that each OS's hypervisor defaults are consistent and keep no instance from starting.
 fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Result<(), Fault> {
     for os in new.settings.os.hvparams.keys() {
         new.hypervisor_defaults(os)
@@ -67,7 +68,7 @@ fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Resu
     Ok(())
 }
 
-/// An interface without a network, mode or link of its own gets the new one.
+/// Checks the NICs without a network, which inherit the new mode and link unless they set them.
 fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
     for instance in state.instances.values() {
         for (number, nic) in instance.nics.iter().enumerate().filter(|(_, it)| it.network.is_none())

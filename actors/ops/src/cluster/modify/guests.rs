@@ -1,5 +1,4 @@
-//! What guests are told: private defaults of OS parameters, and the network of the metadata
-//! service (P58).
+//! Changes to the private defaults of OS parameters and to the metadata service's network.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::images::image_of;
@@ -60,7 +59,8 @@ fn network_add(network_name: NetworkName) -> NetworkAdd {
     }
 }
 
-/// Sets the network, and submits the job that creates it and connects it to all groups.
+/// Sets the instance communication network in `new`. If necessary, returns a delta that submits a
+/// job to create the network and connect it to all groups.
 pub(super) fn communication(
     op: &ClusterSetParams,
     state: &ClusterState,

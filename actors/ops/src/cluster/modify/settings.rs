@@ -1,4 +1,4 @@
-//! The settings that can be checked without looking at nodes or instances.
+//! Changes to the cluster settings that can be checked without looking at nodes or instances.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ use crate::steps::os_parameters::OS_IMAGE;
 use crate::steps::parameters::{change_diskparams, change_hvparam, change_ndparams, change_states};
 use crate::wrong_input;
 
-/// At submission: a job that is refused later would still show a password in a URL.
+/// Checks the image locations. This runs at submission, because a job that is refused later would
+/// still show a password in a URL.
 pub(super) fn check_images(op: &ClusterSetParams) -> Result<(), Fault> {
     let of_systems = op.osparams.iter().flatten().filter_map(|(_, own)| own.get(OS_IMAGE));
     let of_systems = of_systems.filter(|it| it.contains("://")).map(|it| (OS_IMAGE, it));
@@ -32,12 +33,12 @@ fn set<T: Clone>(own: &mut T, given: &Option<T>) {
     }
 }
 
-/// An empty text removes the value.
+/// Like [`set`], but an empty string removes the value.
 fn set_or_remove(own: &mut Option<String>, given: &Option<String>) {
     set(own, &given.as_ref().map(|text| Some(text.clone()).filter(|text| !text.is_empty())));
 }
 
-/// The cluster with these settings.
+/// Returns a copy of `old` with the opcode's settings applied.
 pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fault> {
     check_lists(op)?;
     check_texts(op)?;
@@ -119,7 +120,7 @@ fn change_os_hvp(
     Ok(())
 }
 
-/// An OS need not be installed yet.
+/// Checks the syntax of an OS name. The OS need not be installed yet.
 pub(super) fn check_os_name(field: &str, os: &str) -> Result<(), Fault> {
     match split_variant(os).0 {
         name if name.is_empty() || name.starts_with('.') || name.contains('/') => {
@@ -223,7 +224,7 @@ fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
     Ok(())
 }
 
-/// An id is never in two ranges afterwards.
+/// Applies the changes to the UID pool so that no added range overlaps another range.
 fn change_uids(op: &ClusterSetParams, pool: &mut Vec<(u32, u32)>) {
     let remove = |pool: &mut Vec<(u32, u32)>, (from, to): (u32, u32)| {
         let rests = pool.iter().flat_map(|&(lower, higher)| {

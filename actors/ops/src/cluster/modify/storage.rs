@@ -1,4 +1,5 @@
-//! Enabling and disabling disk templates and hypervisors, and another directory or volume group.
+//! Checks for changes to the enabled disk templates and hypervisors, and to the storage pools
+//! (directories and volume groups).
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
@@ -10,7 +11,7 @@ use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use super::usable::hosts;
 use crate::{need, some_names, wrong_input, wrong_state};
 
-/// The templates that are new or get another pool, each with its pool.
+/// Returns the templates that are newly enabled or get another pool, each with its pool.
 fn new_pools<'a>(
     old: &'a Cluster,
     new: &'a Cluster,
@@ -34,7 +35,8 @@ pub(super) fn queries(
     of_nodes.collect()
 }
 
-/// A node only reports the free space of directories that it lists, not of those below them.
+/// Checks that `node` lists `directory`. A node reports free space only for the directories that
+/// it lists, not for their subdirectories.
 fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault> {
     if need(facts, node, &Question::node())?.pools.iter().any(|pool| pool.name == directory) {
         return Ok(());
@@ -46,7 +48,8 @@ fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault
     )))
 }
 
-/// Refuses to disable what is in use, and a pool that a node lacks. Returns warnings.
+/// Refuses to disable anything that is in use, and refuses a pool that a node lacks. Returns a
+/// warning for each node that could not be queried.
 pub(super) fn check(
     state: &ClusterState,
     facts: &Facts,

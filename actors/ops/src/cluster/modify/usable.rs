@@ -1,4 +1,5 @@
-//! Whether nodes can use the new defaults. Kernels, programs and their users belong to the nodes.
+//! Checks that the nodes can use the new defaults. Only the nodes know which kernels, programs and
+//! users they have.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::PORT_FIRST;
@@ -16,11 +17,11 @@ use uuid::Uuid;
 
 use crate::{need, os};
 
-/// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
-/// nodes.
+/// The memory of the probe guest, which is only validated and never started. It is enough for any
+/// number of NUMA nodes.
 const MEMORY: MiB = MiB(64);
 
-/// What nodes are asked about these changes.
+/// Returns the queries that the nodes must answer for [`check`].
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
     let guest = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster));
     let of_nodes = guest.into_iter().flat_map(|guest| {
@@ -36,7 +37,8 @@ fn sets_os_defaults(op: &ClusterSetParams) -> bool {
     op.osparams.is_some() || op.osparams_private_cluster.is_some()
 }
 
-/// Refuses what no node can use. Returns a warning for each node that cannot, or does not answer.
+/// Refuses defaults that no node can use. Returns a warning for each node that cannot use them or
+/// does not answer.
 pub(super) fn check(
     op: &ClusterSetParams,
     state: &ClusterState,
@@ -64,7 +66,7 @@ pub(super) fn check(
             reasons.push(fault.message);
         }
     }
-    // A bridge is often created after it has been configured.
+    // NIC defaults alone only cause warnings: a bridge is often created after it is configured.
     if n_hosts > 0 && n_refusals == n_hosts && op.hvparams.is_some() {
         let text = format!("hvparams: no node can use these values: {}", reasons.join("; "));
         return Err(Fault::new(FaultCode::WrongInput, text));
@@ -73,12 +75,13 @@ pub(super) fn check(
     Ok(reasons.into_iter().map(warning).collect())
 }
 
-/// The nodes that can be asked, and may run guests.
+/// Returns the nodes that are online and VM-capable.
 pub(super) fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes.values().map(AsRef::as_ref).filter(|node| node.vm_capable && !node.offline)
 }
 
-/// A guest that has nothing of its own: all its parameters are the new defaults of kvm.
+/// Builds a probe guest that uses only the new KVM and NIC defaults. Returns `None` if there is
+/// nothing to probe.
 fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
     let nic = op.nicparams.clone().map(|nicparams| {
@@ -102,7 +105,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     }
     let mut kvm =
         change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm;
-    // Interfaces belong to instances, so a default cannot be blamed for their absence.
+    // NICs belong to instances, so a network boot default must not fail for lack of one.
     if nic.is_none() && kvm.boot_order == BootDevice::Network {
         kvm.boot_order = BootDevice::Disk;
     }
@@ -129,7 +132,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     })
 }
 
-/// The fewest CPUs that go with the topology and the mask. Instances choose their own number.
+/// Returns the fewest vCPUs that fit the topology and the CPU mask. Instances set their own count.
 fn fitting_vcpus(kvm: &KvmParams) -> u32 {
     (1..=KVM_VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
 }

@@ -1,4 +1,4 @@
-//! New certificates, and a new authority.
+//! Tests of OP_CLUSTER_RENEW_CRYPTO.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use gantry_model::opcodes::{ClusterRenewCrypto, OpCode};
 use crate::rig::{Rig, node_id};
 use crate::samples::{renew_authority, renew_nodes};
 
-/// Does all steps; those on these nodes fail.
+/// Runs all steps of `op`. Calls to the `unreachable` nodes fail.
 fn run_without(rig: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUuid]) {
     let op = OpCode::from(op);
     let plan = rig.check(&op).expect("it is not refused");
@@ -84,7 +84,7 @@ fn another_rotation_waits_for_who_is_pending() {
     let (code, text) = rig.refusal(renew_authority());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.ends_with("start or remove them first: node3"), "{text}");
-    // Certificates of the authority that signs can be had all the same.
+    // Node certificates can still be renewed with the current CA.
     run_without(&mut rig, renew_nodes(), &[]);
 }
 

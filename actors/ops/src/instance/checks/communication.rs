@@ -1,4 +1,4 @@
-//! The interface on which a guest reaches the metadata service (X210, P58).
+//! The NIC through which a guest reaches the metadata service (instance communication).
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::metadata::NIC_PREFIX;
@@ -12,7 +12,10 @@ use gantry_model::params::HypervisorKind;
 use crate::steps::guest;
 use crate::{wrong_input, wrong_state};
 
-/// A new one for this instance.
+/// Builds the request for a new communication NIC of the instance `name`.
+///
+/// # Errors
+/// `WrongState` if the cluster has no communication network.
 pub(crate) fn request(state: &ClusterState, name: &InstanceName) -> Result<NicRequest, Fault> {
     let Some(network) = guest::cluster(state)?.settings.communication_network.clone() else {
         return Err(wrong_state(
@@ -25,7 +28,7 @@ pub(crate) fn request(state: &ClusterState, name: &InstanceName) -> Result<NicRe
     Ok(NicRequest { name, network, ip: Some(IpChoice::Pool), ..NicRequest::default() })
 }
 
-/// The lock of its network, if the opcode says anything about it.
+/// Returns the lock of the communication network, if `is_needed` and the network exists.
 pub(crate) fn lock(state: &ClusterState, is_named: bool) -> Option<(LockName, LockMode)> {
     let name = state.cluster.as_ref()?.settings.communication_network.as_ref();
     let network = state.find_network(name.filter(|_| is_named)?).ok()?;
@@ -39,7 +42,8 @@ pub(crate) fn check_hypervisor(kind: HypervisorKind) -> Result<(), Fault> {
     }
 }
 
-/// What gives the instance one or takes it away, unless it is as wanted.
+/// Returns the change that adds or removes the instance's communication NIC, or `None` if the
+/// instance is already in the requested state.
 pub(crate) fn change(
     state: &ClusterState,
     instance: &Instance,

@@ -1,4 +1,4 @@
-//! Checks of the names, interfaces and parameters of new and changed instances.
+//! Checks of the names, NICs and parameters of new and changed instances.
 
 pub(crate) mod communication;
 pub(crate) mod name;

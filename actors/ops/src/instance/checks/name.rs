@@ -1,5 +1,7 @@
-//! The optional checks of a new name (rows S49, C219): it resolves on the master, and no machine
-//! answers at its address. Unlike in Ganeti, the name is never replaced by the resolver's.
+//! The optional checks of a new instance name.
+//!
+//! The name must resolve on the master, and no machine may answer at its address. Unlike in Ganeti,
+//! the name is never replaced by the one that the resolver returns.
 
 use std::net::IpAddr;
 
@@ -32,7 +34,7 @@ impl NameCheck<'_> {
         Some((state.master.filter(|_| self.name_check)?, FactQuery::Host { name, must_be_free }))
     }
 
-    /// The master may have changed since it was asked.
+    /// Checks the answer of whichever node was queried, because the master may have changed since.
     pub(crate) fn check(state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
         let asked = facts.answers.iter().find(|(_, it, _)| matches!(it, FactQuery::Host { .. }));
         let asked = asked.and_then(|(node, _, fact)| Some((state.nodes.get(node)?, fact)));
@@ -40,7 +42,7 @@ impl NameCheck<'_> {
     }
 }
 
-/// The address for `ip=auto`.
+/// Returns the address that the name check resolved, for `ip=auto`.
 pub(crate) fn resolved(facts: &Facts) -> Result<IpAddr, Fault> {
     let address = facts.answers.iter().find_map(|(_, _, fact)| match fact {
         Fact::Host(address) => Some(*address),

@@ -1,5 +1,4 @@
-//! New and changed interfaces: networks, and MAC and IP addresses that nobody else has (rows P55,
-//! P72, P78, P79).
+//! Builds and checks new and changed NICs: their networks, and unique MAC and IP addresses.
 
 use std::net::IpAddr;
 
@@ -16,24 +15,25 @@ use gantry_model::rpc::facts::Facts;
 use crate::steps::guest;
 use crate::{wrong_input, wrong_state};
 
-/// How often a made-up MAC address is looked for. With 20,000 of 16 million taken, one in 800 is
-/// taken; lower could fail by chance, higher only delays saying that a prefix is full.
+/// How many generated MAC addresses are tried. With 20,000 of 16 million in use, one in 800
+/// collides. A lower limit could fail by chance; a higher one only delays the error for a full
+/// prefix.
 const MAC_ATTEMPTS: u32 = 64;
 
-/// The word that removes the name of a device.
+/// The value that removes the name of a device.
 const NO_NAME: &str = "none";
 
-/// The name of a device that was called `old`.
+/// Returns a device's new name: `requested` if set, otherwise `old`.
 pub(crate) fn device_name(given: Option<&String>, old: Option<&String>) -> Option<String> {
     given.or(old).filter(|name| !name.eq_ignore_ascii_case(NO_NAME)).cloned()
 }
 
-/// Says which interface a refusal is about.
+/// Prefixes a fault's message with the NIC that it concerns.
 pub(crate) fn of_nic(nic: impl std::fmt::Display, fault: Fault) -> Fault {
     Fault { message: format!("interface {nic}: {}", fault.message), ..fault }
 }
 
-/// What can be said of a request without any state.
+/// Checks the parts of a request that do not depend on the cluster state.
 pub(crate) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
     nic.own_mac().map(parse_mac).transpose().map_err(wrong_input)?;
     if nic.name.as_ref().is_some_and(|name| !is_device_name(name)) {
@@ -42,8 +42,8 @@ pub(crate) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The networks that these requests name, and their addresses outside of networks. A network that
-/// does not exist is refused later.
+/// Returns the locks for the networks that the requests name, and for their addresses outside of
+/// networks. An unknown network is refused later.
 pub(crate) fn network_locks<'a>(
     state: &'a ClusterState,
     requests: impl Iterator<Item = &'a NicRequest> + Clone,
@@ -53,8 +53,8 @@ pub(crate) fn network_locks<'a>(
     networks.chain(address_locks(requests))
 }
 
-/// Nothing but these locks keeps two jobs from giving out the same address, so they stay to the
-/// end.
+/// Returns the locks for requested addresses outside of networks. Only these locks keep two jobs
+/// from assigning the same address, so a job holds them until it ends.
 pub(crate) fn address_locks<'a>(
     requests: impl Iterator<Item = &'a NicRequest>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
@@ -66,12 +66,13 @@ pub(crate) fn address_locks<'a>(
     all.peek().map(|_| (any_address(), LockMode::Shared)).into_iter().chain(all)
 }
 
-/// Stands for all addresses. An import holds it alone until it has read and reserved its own.
+/// Returns the lock that stands for all addresses. An import holds it exclusively until it has read
+/// and reserved its own addresses.
 pub(crate) fn any_address() -> LockName {
     LockName::address(std::net::Ipv4Addr::UNSPECIFIED.into())
 }
 
-/// Lets the steps that release locks keep these, too.
+/// Adds `locks` to the locks that are kept by each step that releases locks.
 pub(crate) fn keeping(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> Vec<Step> {
     for kept in steps.iter_mut().filter_map(|step| step.keeps.as_mut()) {
         kept.extend_from_slice(locks);
@@ -79,11 +80,11 @@ pub(crate) fn keeping(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> V
     steps
 }
 
-/// What the interfaces of one instance are made from.
+/// The context for building the NICs of one instance.
 pub(crate) struct Wiring<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) facts: &'a Facts,
-    /// Those of the primary node.
+    /// The defaults on the primary node.
     pub(crate) defaults: Defaults<'a>,
     /// `None` for a new instance.
     pub(crate) instance: Option<InstanceUuid>,
@@ -91,8 +92,8 @@ pub(crate) struct Wiring<'a> {
 }
 
 impl Wiring<'_> {
-    /// The interface that `request` makes of `old`, beside the instance's `others`. `number` is
-    /// different for each request of an opcode.
+    /// Applies `request` to `old`, or builds a new NIC. `others` are the instance's other NICs.
+    /// `number` must differ for each request of an opcode, because new IDs are derived from it.
     pub(crate) fn nic(
         &self,
         (number, request): (usize, &NicRequest),
@@ -201,8 +202,8 @@ impl Wiring<'_> {
         Err(Fault::new(FaultCode::ResourceNotUnique, text))
     }
 
-    /// An address without a network must not be one that a pool could hand out, and two interfaces
-    /// on one link with the same address would not both be reached.
+    /// Checks an address without a network. No network's pool may be able to assign it, and it must
+    /// be unique on its link.
     fn check_outside(&self, nic: &Nic, ip: IpAddr) -> Result<(), Fault> {
         let Self { state, defaults, .. } = self;
         let link = defaults.nic_parameters(nic).link;
@@ -228,7 +229,7 @@ impl Wiring<'_> {
         Err(Fault::new(FaultCode::ResourceNotUnique, text + ", or use --no-conflicts-check"))
     }
 
-    /// The one that was asked for, or a prefix and three bytes that follow from the facts.
+    /// Returns the requested MAC address, or generates one from a prefix and the seed in the facts.
     fn mac(
         &self,
         (number, request): (usize, &NicRequest),

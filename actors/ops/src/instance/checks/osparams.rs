@@ -1,6 +1,6 @@
-//! Parameters of an OS: which ones an instance may have (P14, X74).
+//! Checks of the OS parameters that an instance may have.
 //!
-//! The definition of the OS checks them again before its scripts run (`lu/os`).
+//! The OS definition checks them again before its scripts run (see the `os` module).
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,13 @@ pub(crate) fn check_image(place: &str) -> Result<(), Fault> {
         .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
 }
 
-/// Checks what a change sets [`OS_IMAGE`] to, unless it removes the parameter.
+/// Checks the new value of [`OS_IMAGE`], unless the change removes the parameter.
 pub(crate) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), Fault> {
     changes.get(OS_IMAGE).filter(|it| *it != PARAMETER_DEFAULT).map_or(Ok(()), |it| check_image(it))
 }
 
-/// The private parameters after a change. A removal counts whichever way it is given.
+/// Returns the private parameters after a change. A removal also counts if it is given among the
+/// public parameters.
 pub(crate) fn changed_private<'a>(
     old: &PrivateParams,
     public: impl Iterator<Item = (&'a String, &'a String)>,
@@ -37,7 +38,7 @@ pub(crate) fn changed_private<'a>(
     old.with(&removed).with(private).without_value(PARAMETER_DEFAULT)
 }
 
-/// What an instance or an opcode has of them: the names.
+/// The public, private and secret OS parameters of an instance or an opcode.
 pub(crate) struct OsParams<'a> {
     public: &'a BTreeMap<String, String>,
     private: &'a PrivateParams,
@@ -53,7 +54,7 @@ impl<'a> OsParams<'a> {
         Self { public, private, secret }
     }
 
-    /// Whether the three kinds go together.
+    /// Checks that [`OS_IMAGE`] is public and that no name appears in more than one kind.
     pub(crate) fn check(&self) -> Result<(), Fault> {
         let hidden = || {
             let private = self.private.names().map(|name| (name, "private"));
@@ -77,7 +78,7 @@ impl<'a> OsParams<'a> {
         Ok(())
     }
 
-    /// Whether there is an OS that they belong to.
+    /// Checks that an instance without an OS has only the parameters that an image accepts.
     pub(crate) fn check_owner(&self, os: &str) -> Result<(), Fault> {
         let has_image = self.public.contains_key(OS_IMAGE);
         let is_for_cloud_init = |name: &&str| has_image && cloud_init::PARAMETERS.contains(name);

@@ -1,4 +1,4 @@
-//! What is put on the disks of a new instance: an image, an OS, both, or nothing.
+//! The initial content of a new instance's disks: an image, an OS, both, or nothing.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::images::{image_of, is_download};
@@ -48,12 +48,12 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     }
 }
 
-/// An import keeps the parameter for a reinstall, but has its own content.
+/// Returns the image to write. An import keeps the parameter for a reinstall, but does not use it.
 fn image(op: &InstanceCreate) -> Option<&String> {
     op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
 }
 
-/// Otherwise its OS is only a label.
+/// Whether anything is installed on the disks. If not, the instance's OS is only a label.
 pub(super) fn installs(op: &InstanceCreate) -> bool {
     !op.no_install && !disks::adopts(op) && !is_import(op)
 }
@@ -63,7 +63,7 @@ pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
     !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
 }
 
-/// What installs or imports the instance. An import needs no helper guest.
+/// Returns the OS scripts that install or import the instance. An import needs no helper guest.
 pub(super) fn scripts(
     op: &InstanceCreate,
     known: (&ClusterState, &Facts),
@@ -75,7 +75,7 @@ pub(super) fn scripts(
     runs_scripts(op).then(of).transpose()
 }
 
-/// What the primary node is asked.
+/// Returns the queries for the primary node.
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
     let image = image(op).filter(|it| !is_download(it)).map(|path| Question::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))

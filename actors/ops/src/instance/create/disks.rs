@@ -1,5 +1,5 @@
-//! The disks of a new instance: from which pools they come, whether there is room, and volumes that
-//! become its disks as they are.
+//! The disks of a new instance: their pools, the free space checks, and the adoption of existing
+//! volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use super::{DISK_SIZE_MAX, DISKS_MAX};
 use crate::steps::{guest, links};
 use crate::{need, wrong_input};
 
-/// Checks what the opcode says of its disks alone.
+/// Checks the opcode's disk arguments without looking at the cluster state.
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     match (op.disk_template, op.disks.len()) {
@@ -55,7 +55,7 @@ pub(crate) fn check_disk(
     template.check_options(disk).map_err(|error| wrong_input(format!("disk {index}: {error}")))
 }
 
-/// The limits of the size are the same for every template.
+/// Checks a disk's size. The limits are the same for every template.
 pub(crate) fn check_disk_size(index: usize, size: MiB) -> Result<(), Fault> {
     if size.0 == 0 || size > DISK_SIZE_MAX {
         let text = format!("disk {index}: size {size} is not between 1 and {DISK_SIZE_MAX}");
@@ -64,7 +64,7 @@ pub(crate) fn check_disk_size(index: usize, size: MiB) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Row S78: all disks or none, and only on a node that is named.
+/// As in Ganeti, either all disks are adopted or none, and adoption needs a named node.
 fn check_adoption(op: &InstanceCreate) -> Result<(), Fault> {
     let n_adopted = op.disks.iter().filter(|disk| disk.adopt.is_some()).count();
     let volumes: BTreeSet<_> = op.disks.iter().map(|disk| (&disk.vg, &disk.adopt)).collect();
@@ -87,7 +87,7 @@ pub(super) fn adopts(op: &InstanceCreate) -> bool {
     op.disks.iter().any(|disk| disk.adopt.is_some())
 }
 
-/// A directory below the cluster's, as Ganeti has it: no way out of it.
+/// Checks that `file_storage_dir` stays below the cluster's directory, as in Ganeti.
 fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
     let Some(directory) = &op.file_storage_dir else { return Ok(()) };
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
@@ -108,7 +108,8 @@ fn pool<'a>(op: &InstanceCreate, cluster: &'a Cluster, disk: &'a DiskRequest) ->
     disk.vg.as_deref().unwrap_or_else(|| (op.disk_template.rules().pool)(cluster))
 }
 
-/// How much the disks take from each pool. Records take nothing.
+/// Returns the space that the disks need in each pool. Adopted disks and disks that exist only as
+/// records need none.
 fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str, MiB> {
     let mut needed = BTreeMap::new();
     if op.disk_template.rules().kind == DiskKind::Record || adopts(op) {
@@ -124,7 +125,7 @@ fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> Question<MiB> {
     Question::storage_room_for(op.disk_template, pool, size)
 }
 
-/// A volume that is to be adopted, as the node is asked for it.
+/// Describes the volume that `disk` adopts, with placeholder IDs and size, for a query to the node.
 fn adopted(
     op: &InstanceCreate,
     cluster: &Cluster,
@@ -149,7 +150,7 @@ fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
     disks.filter_map(|(index, disk)| adopted(op, cluster, index, disk)).collect()
 }
 
-/// What the node is asked of the disks.
+/// Returns the queries about free space and about the volumes to adopt.
 pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
     let rooms =
         needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
@@ -157,7 +158,7 @@ pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> 
     rooms.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
 }
 
-/// What an answer of a node lacks for the disks.
+/// Describes the shortage if `answer` reports too little free space for the disks.
 pub(super) fn lacks(
     op: &InstanceCreate,
     cluster: &Cluster,
@@ -177,7 +178,7 @@ fn no_pool(template: DiskTemplate) -> Fault {
     Fault::new(FaultCode::WrongState, text)
 }
 
-/// Whether the pools of a node have room for the disks.
+/// Checks that the node's pools have enough free space for the disks.
 pub(super) fn check_room(
     op: &InstanceCreate,
     cluster: &Cluster,
@@ -196,7 +197,7 @@ pub(super) fn check_room(
     Ok(())
 }
 
-/// The disks as they will be in the configuration.
+/// Builds the disks as they will be stored in the configuration.
 pub(super) fn new_disks(
     op: &InstanceCreate,
     defaults: Defaults<'_>,
@@ -234,7 +235,7 @@ pub(super) fn new_disks(
     (0..).zip(&op.disks).map(disk).collect()
 }
 
-/// Finds the volumes that become disks, and gives the disks their sizes.
+/// Checks the volumes to adopt and sets the sizes of `disks` from them. Returns their locations.
 pub(super) fn find_adopted(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -289,7 +290,7 @@ pub(super) fn find_adopted(
     Ok(adopted.into_iter().map(|disk| disk.location).collect())
 }
 
-/// Makes a disk on a node.
+/// Returns the step that creates a disk on a node.
 pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
@@ -297,7 +298,7 @@ pub(crate) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step
         .undone_by(Act::call(node.uuid, DiskRemove { disk }))
 }
 
-/// Makes a disk of a volume that exists. To take it back leaves the volume as it was.
+/// Returns the step that adopts an existing volume. Its undo restores the volume's old name.
 pub(super) fn adopt_disk(
     instance: &Instance,
     node: &Node,

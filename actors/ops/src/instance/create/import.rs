@@ -1,8 +1,7 @@
-//! A creation from an export (rows C4, S76, S77, O104), or from a backup, which is described like
-//! one.
+//! Creates an instance from an export, or from a backup, which is described in the same format.
 //!
-//! The nodes are first asked for the export. It completes the opcode, which is then checked and
-//! placed like any other.
+//! The nodes are first queried for the export. Its configuration completes the opcode, which is
+//! then checked and placed like any other creation.
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::config::backups::{BackupId, Repository};
@@ -30,23 +29,24 @@ use crate::steps::guest;
 use crate::steps::mirror::Replicas;
 use crate::{HookEnv, need, repository, some_names, wrong_input};
 
-/// Where the disks come from.
+/// The source of an imported instance's disks.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Import {
     source: Node,
-    /// The repository of a backup, and its instance.
+    /// For a restore: the repository, and the name of the instance that was backed up.
     backup: Option<(Repository, InstanceName)>,
-    /// Whether the guest starts from that backup.
+    /// Whether the guest starts while that backup is still being restored.
     is_live: bool,
-    /// The handshake, if they come from another cluster.
+    /// The handshake, if the disks come from another cluster.
     foreign: Option<PrivateParams>,
     path: String,
     stamp: u64,
     old_name: String,
-    /// For each disk: the file that it gets, if any.
+    /// The name of the dump for each disk, if it has one.
     dumps: Vec<Option<String>>,
     compression: u8,
-    /// Addresses outside of networks that the export has given it. It has no locks for them.
+    /// The instance's addresses outside of networks. The job has no locks for them, so it reserves
+    /// them.
     pub(super) outside: Vec<(NetworkUuid, Address)>,
     pub(super) warnings: Vec<String>,
 }
@@ -55,7 +55,7 @@ pub(super) fn is_import(op: &InstanceCreate) -> bool {
     op.mode != CreateMode::Create
 }
 
-/// The repository and the instance, if it restores a backup.
+/// Returns the repository and the name of the backed-up instance, if `op` restores a backup.
 fn backup_of(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -67,7 +67,8 @@ fn backup_of(
     Ok(Some((repository::find(state, op.repository.as_ref())?.clone(), instance)))
 }
 
-/// What the master's node is asked, unless the source is an export.
+/// Returns the query for the master node that finds a backup or another cluster's offer, or `None`
+/// for a local export.
 fn backup_question(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -85,7 +86,7 @@ fn takes_nics(op: &InstanceCreate) -> bool {
 }
 
 impl Plan {
-    /// Whether a new disk reads as zeros by the time that it gets its content.
+    /// Whether a new disk reads as zeros by the time its content is written.
     pub(super) fn is_blank(&self, disk: &Disk, done: &[StepRecord]) -> bool {
         self.wipes || reads_as_zeros(disk, done)
     }
@@ -124,7 +125,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     }))
 }
 
-/// Which networks and addresses the export names is not known yet.
+/// Locks all networks and addresses, because it is not yet known which ones the export uses.
 pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName, LockMode)> {
     let all = state.networks.keys().map(|network| LockName::network(*network));
     let all = all.chain([any_address()]).filter(|_| takes_nics(op));
@@ -194,8 +195,11 @@ fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
     }
 }
 
-/// A copy stays in the networks of its original, where it cannot have the same addresses. Naming an
-/// interface says that a copy is meant. Returns lines for the job's log.
+/// Replaces the MAC and IP addresses of the export that are already in use. Returns lines for the
+/// job log.
+///
+/// A copy stays in the networks of its original, so it needs other addresses. An opcode that
+/// specifies any NIC is taken to ask for a copy.
 fn replace_used_addresses(
     given: &InstanceCreate,
     nics: &mut [NicRequest],
@@ -237,7 +241,8 @@ fn replace_used_addresses(
     Ok(lines)
 }
 
-/// The complete opcode, the OS of the instance, and the rest.
+/// Completes the opcode from the export. Returns that opcode, the instance's OS and the source of
+/// its disks.
 pub(super) fn fill(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -297,7 +302,7 @@ impl Import {
             .set("SRC_IMAGES", files)
     }
 
-    /// All steps from `add` on, if the guest starts from its backup.
+    /// Returns all steps from `add` on, if this is a live restore.
     pub(super) fn live_steps(
         &self,
         (plan, add): (&Plan, &Step),
@@ -339,7 +344,8 @@ impl Import {
         Some(steps)
     }
 
-    /// As in Ganeti, a failure of the `rename` script is a warning.
+    /// Returns the steps that fill the disks. As in Ganeti, a failure of the `rename` script is
+    /// only a warning.
     pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         if let Some(steps) = self.restores(plan, done) {
             return steps;

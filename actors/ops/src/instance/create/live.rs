@@ -1,7 +1,7 @@
-//! The end of a restore whose guest starts at once.
+//! The last steps of a live restore, in which the guest starts before its disks are restored.
 //!
-//! Its disks are incomplete until the last step. So the instance does not settle when it is added:
-//! a failure or a cancel removes it, and nothing ever starts from such disks.
+//! The disks are incomplete until the last step, so adding the instance does not settle. A failure
+//! or a cancellation removes the instance, and no guest ever starts from incomplete disks.
 
 use gantry_model::config::Disk;
 use gantry_model::config::backups::{BackupId, Repository};
@@ -18,12 +18,14 @@ use crate::repository::Task;
 use crate::steps::guest;
 use crate::wrong_input;
 
-/// The others are restored before the guest starts: no device has them.
+/// Whether the disk is restored while the guest runs. Firmware disks are restored before it starts,
+/// because they are not attached to a disk device.
 pub(super) fn is_lent(disk: &Disk) -> bool {
     !disk.is_firmware()
 }
 
-/// QEMU must have the disks as files or devices of the node, to which the daemon writes too.
+/// Checks that a live restore is possible. QEMU must open the disks as files or devices on the
+/// node, because the daemon writes to them too.
 pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     let is_in_userspace = |disk: &Disk| disk.location.is_userspace();
     let problem = match &plan.spec.hvparams {
@@ -39,7 +41,8 @@ pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     Err(wrong_input(format!("live: a guest cannot start during its restore with {problem}")))
 }
 
-/// `add` adds the instance, and `dumps` has the disk of the backup for each of its disks.
+/// Returns the steps of a live restore from backup `id` of the instance `name`. `add` is the step
+/// that adds the instance, and `dumps` names the source in the backup for each disk.
 pub(super) fn steps(
     (plan, add): (&Plan, Step),
     (repository, name, id): (&Repository, &InstanceName, BackupId),

@@ -1,5 +1,4 @@
-//! The secondary replicas of the disks of a new instance: whether there are some, where, and how
-//! they are made.
+//! The secondary node of a new instance, and the creation of its disks' replicas there.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use gantry_model::rpc::facts::{Facts, Question};
 use crate::need;
 use crate::steps::mirror;
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's message, with the prefix that Ganeti gives its warnings.
 pub(super) const IGNORED: &str =
     " - WARNING: Secondary node will be ignored on non-mirrored disk template";
 
@@ -32,7 +31,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The secondary node, with a template that has one.
+/// Returns the named secondary node, if the disk template is mirrored.
 pub(super) fn find_secondary<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
@@ -43,7 +42,7 @@ pub(super) fn find_secondary<'a>(
     state.node_by_name(name).map(Some).ok_or_else(|| not_known("Node", name.as_str()))
 }
 
-/// In Ganeti's words.
+/// Checks that `node` can be the secondary, with Ganeti's error messages.
 pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Fault> {
     if node.uuid == primary {
         let text = "The secondary node cannot be the primary node";
@@ -52,7 +51,7 @@ pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Faul
     mirror::check_usable(node)
 }
 
-/// Where the other replicas will be. That node must be there.
+/// Returns the secondary node, after checking that it is usable, answers and has enough free space.
 pub(super) fn other_replica(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -74,7 +73,7 @@ pub(crate) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -
         .undone_by(Act::call(node, DiskRemove { disk }))
 }
 
-/// What there is to say once both replicas are the same.
+/// Returns the job log line which reports that the replicas are in sync.
 pub(super) fn in_sync(instance: &Instance) -> String {
     format!(" - INFO: Instance {}'s disks are in sync", instance.name)
 }

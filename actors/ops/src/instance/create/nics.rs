@@ -1,4 +1,4 @@
-//! Interfaces and the display port of a new instance.
+//! The NICs and the display port of a new instance.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
@@ -14,7 +14,7 @@ use crate::instance::checks::communication;
 use crate::instance::checks::nics::{Wiring, check_request, of_nic};
 use crate::steps::links::free_ports;
 
-/// What can be said of the request without any state.
+/// Checks the NIC requests without looking at the cluster state.
 pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
     if nics.len() > NICS_MAX {
         let text = format!("{} interfaces, at most {NICS_MAX}", nics.len());
@@ -24,7 +24,7 @@ pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
     numbered.try_for_each(|(idx, nic)| check_request(nic).map_err(|fault| of_nic(idx, fault)))
 }
 
-/// The interfaces to be.
+/// Builds the new instance's NICs, including the communication NIC if it is requested.
 pub(super) fn new_nics(
     op: &InstanceCreate,
     defaults: Defaults<'_>,
@@ -34,7 +34,7 @@ pub(super) fn new_nics(
     let conflicts_check = op.conflicts_check;
     let wiring = Wiring { state, facts, defaults, instance: None, conflicts_check };
     let mut nics = Vec::new();
-    // An import may bring one.
+    // An import may already have a communication NIC.
     let has_one = op.nics.iter().any(NicRequest::is_for_communication);
     let talks = op.instance_communication && !has_one;
     let talks = talks.then(|| communication::request(state, &op.instance_name)).transpose()?;
@@ -48,7 +48,8 @@ pub(super) fn new_nics(
     Ok(nics)
 }
 
-/// Sets its IP addresses aside, so that the networks need no lock while the disks are made.
+/// Returns a step that reserves the instance's IP addresses, if it has any, so that the networks
+/// need not stay locked while the disks are created.
 pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
     let all = plan.instance.addresses().chain(plan.import.iter().flat_map(|it| it.outside.clone()));
     let (addresses, instance): (Vec<_>, _) = (all.collect(), plan.instance.uuid);
@@ -58,8 +59,11 @@ pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
     Some(Step::new("reserve IP addresses", Act::change(reserve)).undone_by(Act::change(release)))
 }
 
-/// The port for its display. As in Ganeti, every guest of kvm and xen-hvm gets one for life,
-/// also while it has no display; where all are taken, only one that needs it is refused.
+/// Allocates the display port. As in Ganeti, every kvm and xen-hvm instance gets a permanent port,
+/// even without a display.
+///
+/// # Errors
+/// `InsufficientResources` if no port is free and the instance has a display.
 pub(super) fn network_port(
     state: &ClusterState,
     hvparams: &HvParams,

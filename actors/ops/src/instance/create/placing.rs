@@ -1,9 +1,8 @@
-//! Where a new instance goes when no node is named (rows S36, S48, X155): the cluster looks for the
-//! place after which it is balanced best, and could still lose any node.
+//! Automatic placement of a new instance for which no node is named.
 //!
-//! All nodes are locked and asked what they have, and an allocator chooses among those that are
-//! fit. What it chooses is put into the opcode as if it had been named, and all is checked then as
-//! it always is.
+//! The job locks and queries all nodes, and an allocator chooses among the suitable ones. It aims
+//! for the best balance while keeping N+1 redundancy. The chosen nodes are written into the
+//! opcode, which then goes through the usual checks.
 
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ use crate::first_stage;
 use crate::steps::allocator::{Choice, Wanted, allocator, takers};
 use crate::steps::{allocator, guest};
 
-/// The instance, then all nodes.
+/// Locks the instance, then all nodes.
 pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {
     match stage {
         0 => {
@@ -33,13 +32,13 @@ pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> Lo
     }
 }
 
-/// What each of them is asked.
+/// Returns the queries that every candidate node receives.
 fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
     let rooms = disks::queries(op, cluster);
     std::iter::once(FactQuery::Node).chain(rooms).chain(content::queries(op)).collect()
 }
 
-/// What there is to ask of all of them.
+/// Returns all queries that the placement needs, each with its node.
 pub(super) fn facts(
     op: &InstanceCreate,
     state: &ClusterState,
@@ -54,7 +53,7 @@ pub(super) fn facts(
     Ok(all)
 }
 
-/// The choice that is to be made, once all have answered.
+/// Builds the allocator's input from the nodes' answers.
 pub(super) fn choice<'a>(
     op: &'a InstanceCreate,
     state: &'a ClusterState,
@@ -66,7 +65,8 @@ pub(super) fn choice<'a>(
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::New(op), fit })
 }
 
-/// Names of the nodes that answered and have room, the image and the OS. Without any, the reasons.
+/// Returns the names of the nodes that answered and have enough free space, the image and the OS.
+/// If there are none, fails with `InsufficientResources` and lists the reasons.
 fn fit_nodes(
     op: &InstanceCreate,
     cluster: &Cluster,

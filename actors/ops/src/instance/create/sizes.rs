@@ -1,13 +1,13 @@
-//! The limits of a guest's memory and processors.
+//! Limits on a guest's memory and vCPU count.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::BackendOverrides;
 
-/// Most memory and processors of a guest: what QEMU's largest machine type takes.
+/// Maximum guest memory in MiB. Both limits are those of QEMU's largest machine type.
 pub(super) const MEMORY_MAX: u32 = 16 * 1024 * 1024;
 pub(super) const VCPUS_MAX: u32 = 1_024;
 
-/// Refuses memory and processors that no guest can have.
+/// Fails with `WrongInput` if a memory size or the vCPU count is out of range.
 pub(crate) fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     for memory in [beparams.maxmem, beparams.minmem].into_iter().flatten() {

@@ -320,7 +320,7 @@ fn the_least_memory_must_not_exceed_the_most() {
     );
     op.beparams.minmem = Some(512);
     assert!(rig.check(&op.clone().into()).is_ok());
-    // One of them may be the cluster's.
+    // Either value may come from the cluster defaults.
     op.beparams.maxmem = None;
     let default = rig.state.cluster.as_ref().expect("there is one").beparams.maxmem;
     op.beparams.minmem = Some(default + 1);
@@ -393,7 +393,7 @@ fn one_that_is_not_started_is_down() {
 #[test]
 fn one_on_which_nothing_is_installed_is_not_started_whatever_was_asked_for() {
     let mut rig = Rig::new();
-    // There is not enough memory, which does not matter to one that is not started.
+    // The lack of memory does not matter, because the instance is not started.
     rig.info.memory_free = MiB(1);
     let mut op = create();
     no_image(&mut op);

@@ -1,10 +1,10 @@
-//! What the log of the job begins with.
+//! The first lines of the job log for a new instance.
 
 use gantry_model::opcodes::InstanceCreate;
 
 use super::{Plan, mirrored};
 
-/// What Ganeti says before it makes the first disk, also where there is none to make (row C215).
+/// Returns the lines that Ganeti logs before it creates the disks, even if there are none.
 pub(super) fn beginning(op: &InstanceCreate, plan: &Plan) -> String {
     let disks = plan.instance.disks.iter();
     let sizes = disks.map(|disk| format!("* disk {}, size {}M", disk.index, disk.size.0));
@@ -16,5 +16,5 @@ pub(super) fn beginning(op: &InstanceCreate, plan: &Plan) -> String {
     lines.collect::<Vec<String>>().join("\n")
 }
 
-/// In Ganeti's words, with the prefix that its lines of this kind have.
+/// Ganeti's message, including its log prefix.
 const NOT_STARTED: &str = " - INFO: No-installation mode selected, disabling startup";

@@ -1,6 +1,6 @@
-//! OP_INSTANCE_ACTIVATE_DISKS (rows O44, C77, S113, I24).
+//! OP_INSTANCE_ACTIVATE_DISKS: activates an instance's disks.
 //!
-//! For a running instance it changes nothing but the replication, which it starts and reconnects.
+//! For a running instance, it only starts and reconnects the replication.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -24,18 +24,17 @@ use crate::{LogicalUnit, wrong_state};
 const NOT_CONNECTED: &str = " - WARNING: The replicas are not connected. They try to connect now; \
                              `activate-disks --wait-for-sync` shows whether they can";
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     instance: Instance,
     primary: NodeName,
-    /// Unless it is offline.
+    /// The secondary node, unless it is offline.
     secondary: Option<NodeUuid>,
-    /// The secondary replicas that miss what the guest writes.
+    /// The secondary replicas that are missing the guest's writes.
     behind: Option<Replicas>,
     /// The disks whose primary replica is used although it has missed writes.
     forced: Vec<u32>,
-    /// What these disks lose.
+    /// Warnings about the writes that the forced disks lose.
     warnings: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_DEACTIVATE_DISKS (rows O45, C78, S115, I24).
+//! OP_INSTANCE_DEACTIVATE_DISKS: deactivates an instance's disks.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -29,7 +29,7 @@ impl LogicalUnit for InstanceDeactivateDisks {
         if !self.force {
             guest::check_stopped(state, facts, instance, "deactivate its disks")?;
         }
-        // The primary node first: while it cannot give a disk up, the replication must go on.
+        // The primary node comes first: if it cannot release a disk, replication must continue.
         let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
         let nodes = [instance.primary].into_iter().chain(secondary);
         Ok(nodes.flat_map(|node| steps_on(instance, node, false)).collect())

@@ -1,11 +1,12 @@
-//! OP_INSTANCE_GROW_DISK (rows O49, C80, I21).
+//! OP_INSTANCE_GROW_DISK: grows one disk of an instance.
 //!
-//! The new size is recorded first, so the configuration never says less than what is on disk. If
-//! the first replica cannot grow, the record is rolled back. Once one may have grown, the record
-//! stays, marked as unfinished. The same command or the next start (`growth`) finishes the job.
+//! The new size is recorded first, so the configured size is never smaller than the real one. If
+//! the first replica cannot grow, the record is rolled back. Once a replica may have grown, the
+//! record stays and is marked as unfinished. Repeating the command or starting the instance (see
+//! `steps::growth`) finishes the growth.
 //!
-//! Where the cluster wipes new disks, what is added is wiped too before the guest sees it, unless
-//! the storage says that it reads as zeros.
+//! If the cluster wipes new disks, the added space is wiped before the guest sees it, unless the
+//! storage reports that it reads as zeros.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -30,28 +31,27 @@ use crate::steps::wipe::wipe_parts;
 use crate::steps::{growth, guest};
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, need};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance before the change.
     instance: Instance,
-    /// The disk with its new size, and the growth to it unless there is nothing to add.
+    /// The disk with its new size, and with a `Growth` unless there is nothing to add.
     disk: Disk,
-    /// The disk on record.
+    /// The disk as currently configured.
     recorded: Disk,
-    /// Which nodes have a part of it, the primary one first.
+    /// The nodes that store the disk, primary first.
     nodes: Vec<(NodeUuid, NodeName)>,
-    /// Where the space begins that no guest has used.
+    /// The offset from which no guest has used the disk.
     present: MiB,
     /// Whether the cluster wipes new disks.
     wipes: bool,
-    /// Whether there is a guest to tell.
+    /// Whether the guest is running and must be notified.
     runs: bool,
-    /// What the instance policy has against it, if that is ignored.
+    /// The instance policy violation, if the policy is ignored.
     warning: Option<String>,
 }
 
-/// The part of the disk on one node.
+/// The disk's size and the free storage space on one node.
 struct Part<'a> {
     node: &'a NodeName,
     size: MiB,
@@ -84,7 +84,7 @@ impl LogicalUnit for InstanceGrowDisk {
         let instance = guest::find(state, &self.instance_name)?;
         let disk = find_disk(self, instance)?;
         let primary = guest::primary(state, instance)?.uuid;
-        // A replica on a node that is offline would stay behind.
+        // Fails if the secondary node is offline, because its replica would not grow.
         guest::secondary(state, instance)?;
         let parts = instance
             .nodes()
@@ -154,7 +154,7 @@ impl LogicalUnit for InstanceGrowDisk {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { disk, instance, .. } = plan;
         let mut steps: Vec<Step> = record(plan).into_iter().collect();
-        // The primary replica comes last, because it tells the replication the new size.
+        // The primary replica comes last, because it announces the new size to the replication.
         steps.extend(plan.nodes.iter().rev().map(|(node, name)| {
             let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
@@ -165,9 +165,9 @@ impl LogicalUnit for InstanceGrowDisk {
             steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
         }
         steps.extend(disk.growth.map(|_| growth::finished(disk)));
-        // From here on the disk has grown. A failure is a warning: the same command, given again
-        // after a failed job, would add the amount once more.
-        // This step also tells the node that a start without the master is safe again.
+        // From here on the disk has grown, so a failure is only a warning. If the job failed and
+        // the user repeated the command, it would add the amount again.
+        // This step also tells the node that starting without the master is safe again.
         if plan.runs || !disk.template().is_files() {
             let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("notify the guest of the new size of disk {}", disk.index);
@@ -194,8 +194,9 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
     })
 }
 
-/// If an earlier growth has not finished, an amount counts from the size before it, so the same
-/// command means the same size again. No part shrinks, and neither does the size on record.
+/// Computes the target size. If an earlier growth is unfinished, a relative amount counts from the
+/// size before that growth, so repeating the command gives the same size. The result is never
+/// smaller than any replica or the configured size.
 fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<MiB, Fault> {
     let sizes = || parts.iter().map(|part| part.size);
     let smallest =
@@ -238,7 +239,7 @@ fn check_policy(
     check_change(defaults, (instance, &grown), op.ignore_ipolicy)
 }
 
-/// Records the new size, unless an earlier growth has.
+/// Returns the step that records the new size, unless an earlier growth already recorded it.
 fn record(plan: &Plan) -> Option<Step> {
     let Plan { instance, disk, recorded, .. } = plan;
     let size =
@@ -253,7 +254,7 @@ fn record(plan: &Plan) -> Option<Step> {
     })
 }
 
-/// Row L47: while replicas are synchronized, the nodes are free for others.
+/// Returns the locks to keep while the replicas synchronize. The node locks are released.
 fn kept_locks(instance: &Instance) -> Vec<(LockName, LockMode)> {
     let mut kept = vec![
         (LockName::bgl(), LockMode::Shared),

@@ -1,7 +1,7 @@
-//! OP_INSTANCE_RECREATE_DISKS (rows O46, O118, C79, S107, S108, X129).
+//! OP_INSTANCE_RECREATE_DISKS: creates new, empty disks in place of lost ones.
 //!
-//! It never discards data: each disk must be missing on all its nodes, except on those that are
-//! marked offline and are left now.
+//! It never discards data. Each disk must be missing on all its nodes, except on offline nodes
+//! that the instance is leaving.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -30,7 +30,6 @@ use crate::{
     wrong_state,
 };
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     old: Instance,
@@ -39,9 +38,9 @@ pub struct Plan {
     /// If the primary node changes: the next epoch, and whether the old node is known to be idle.
     leaves: Option<(RunEpoch, bool)>,
     wipes: bool,
-    /// For the job's log, if an allocator has chosen the nodes.
+    /// The job log line about the allocator's choice, if an allocator chose the nodes.
     chosen: Option<String>,
-    /// The nodes that it leaves, and whether each is offline.
+    /// The nodes that the instance leaves, and whether each is offline.
     left: Vec<(NodeUuid, NodeName, bool)>,
 }
 
@@ -50,7 +49,7 @@ fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<
     of.disks.iter().filter(move |disk| op.disks.is_empty() || is_named(disk))
 }
 
-/// The instance as it is, and with its new nodes, sizes and modes.
+/// Returns the current instance, and a copy with the requested nodes, disk sizes and modes.
 fn outline<'a>(
     op: &InstanceRecreateDisks,
     state: &'a ClusterState,
@@ -102,14 +101,15 @@ fn outline<'a>(
     Ok((old, new))
 }
 
-/// Of a replica only the volume with the data counts: it is worth saving without its metadata.
+/// Builds the query for a disk's size. For a replica, only the data volume counts, because the
+/// data is worth saving even without the metadata.
 fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
     let volume = instance.volume(disk, node);
     let data = volume.data_volume().filter(|_| disk.template().features().network_replication);
     Question::disk_room(data.unwrap_or(volume))
 }
 
-/// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
+/// Returns the old and new nodes that are online, which is where the disks might still exist.
 fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
     let all: std::collections::BTreeSet<NodeUuid> =
         old.nodes().chain(new.iter().copied()).collect();
@@ -120,7 +120,8 @@ fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<
         .collect()
 }
 
-/// An allocator places the instance as if it were new, in its own group.
+/// Calls `use_choice` with an allocator request that places the instance in its own group as
+/// if it were new.
 fn with_choice<T>(
     op: &InstanceRecreateDisks,
     (state, facts): (&ClusterState, &Facts),
@@ -162,7 +163,7 @@ fn with_choice<T>(
     }))
 }
 
-/// The nodes that may get the disks.
+/// Returns the nodes that may receive the disks.
 fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) -> Vec<NodeUuid> {
     match op.iallocator {
         Some(_) => takers(state).iter().map(|node| node.uuid).collect(),
@@ -258,7 +259,7 @@ impl LogicalUnit for InstanceRecreateDisks {
                 let name = DiskUuid(guest::derived(facts, "disk", disk.index));
                 disk.location = disk.location.named_after(name, disk.index);
             }
-            // A new port and secret lock out a replica on a node that returns.
+            // A new port and secret lock out the old replica if its node comes back.
             disk.location.link_mut().into_iter().for_each(|link| link.port = 0);
         }
         links::wire(state, facts, &mut new)?;

@@ -1,7 +1,8 @@
-//! OP_INSTANCE_REPLACE_DISKS (rows O39, C72, I23, D89 to D92, X130).
+//! OP_INSTANCE_REPLACE_DISKS: rebuilds replicas on new storage or on a new secondary node.
 //!
-//! Nothing is discarded before the other side has proved that its data are current, and unless
-//! `early_release` is set, the old storage stays until the copy is complete. The guest runs on.
+//! A replica is discarded only after its peer has proved that its data is current. Unless
+//! `early_release` is set, the old storage stays until the copy is complete. The guest keeps
+//! running.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -32,13 +33,12 @@ use crate::{
     wrong_input, wrong_state,
 };
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was, with the sizes that its disks really have.
+    /// The instance before the change, with the real sizes of its disks.
     instance: Instance,
     work: Work,
-    /// For the job's log, said first.
+    /// The first lines of the job log.
     lines: Vec<String>,
 }
 
@@ -49,17 +49,18 @@ enum Work {
     Renew {
         node: NodeUuid,
         disks: Vec<u32>,
-        /// Those that do not work, so that the other side cannot be compared with them.
+        /// The disks whose replica has failed and so cannot be compared with its peer.
         failed: Vec<u32>,
         mark: Uuid,
     },
-    /// The secondary replicas move.
+    /// The secondary replicas move to another node.
     Move {
-        /// The instance afterwards.
+        /// The instance after the move.
         new: Box<Instance>,
-        /// The same for the configuration, which keeps the sizes that disks are growing to.
+        /// The new hardware for the configuration. Unlike `new`, it keeps the target sizes of
+        /// unfinished growths.
         record: Box<Hardware>,
-        /// Whether the old node can remove its replicas, and they have no writes of their own.
+        /// Whether the old node is reachable and its replicas hold no writes of their own.
         removes_old: bool,
     },
 }
@@ -68,7 +69,7 @@ fn chooses(op: &InstanceReplaceDisks) -> bool {
     op.mode == ReplaceMode::NewSecondary && op.remote_node.is_none()
 }
 
-/// The instance and its secondary node.
+/// Returns the instance and its secondary node.
 fn find<'a>(
     op: &InstanceReplaceDisks,
     state: &'a ClusterState,
@@ -83,7 +84,7 @@ fn find<'a>(
     }
 }
 
-/// Asks for the real size of a disk whose growth was interrupted.
+/// Returns the queries for the real size of a disk whose growth was interrupted.
 fn size_questions<'a>(
     instance: &'a Instance,
     disk: &'a Disk,
@@ -92,7 +93,8 @@ fn size_questions<'a>(
     nodes.map(|node| (node, Question::disk_room(crate::steps::growth::grown(instance, disk, node))))
 }
 
-/// Only two replicas can finish a growth, so a new one gets the size that the disk has until then.
+/// Returns the instance with the real sizes of its disks. Finishing a growth takes both replicas,
+/// so a new replica is created with the disk's current size.
 fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
     let mut real = instance.clone();
     for (disk, planned) in real.disks.iter_mut().zip(&instance.disks) {
@@ -103,7 +105,7 @@ fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
     real
 }
 
-/// The nodes that may get new storage.
+/// Returns the nodes that may receive new storage.
 fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
     let (instance, secondary) = find(op, state)?;
     let primary = guest::primary(state, instance).map_err(|fault| Fault {
@@ -348,11 +350,11 @@ fn renewal_steps(
     let connects = on(node, &intact).change(&ReplicaChange::Connect);
     let mut steps: Vec<Step> = connects.into_iter().map(Step::may_fail).collect();
     if node == instance.primary {
-        // A secondary replica that is cut off calls itself current, whatever the guest has written.
+        // A disconnected secondary replica considers itself current, whatever the guest wrote.
         steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
         steps.extend(on(other, &intact).await_sync());
         steps.extend(on(node, &intact).change(&ReplicaChange::Confirm));
-        // If the link has only just returned, it has learned what it lacks.
+        // If the link has only just come back, the secondary now knows which blocks it lacks.
         steps.extend(on(other, &intact).await_sync());
         steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
     } else {
@@ -360,7 +362,7 @@ fn renewal_steps(
     }
     steps.extend(target.change(renew));
     steps.extend(source.change(&ReplicaChange::Connect));
-    // If the copy fails, the result names the storage that stays.
+    // If the copy fails, `result` tells the user which old storage was kept.
     let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
     steps.extend(target.await_copy(instance, done).into_iter().map(|it| it.may_fail_if(keeps_old)));
     if !has_copy_failed(done) {
@@ -435,7 +437,8 @@ fn may_remove_old(
     Ok(obstacle.is_none())
 }
 
-/// Only `verify` names the command that deletes them: it knows whether they are still needed.
+/// Refers to `gnt-cluster verify` instead of naming the removal command, because only `verify`
+/// knows whether the replicas are still needed.
 pub(crate) const KEEPS_REPLICAS: &str =
     "keeps its replicas; `gnt-cluster verify` says when they can be removed";
 
@@ -463,7 +466,7 @@ fn move_steps(
     let removals = leaving.iter().map(|it| discard("the old replica of disk", from, it.clone()));
     let copy = Replicas::of(new, to).await_copy(new, done);
     if keeps_old {
-        // The result then names the old replicas, which the configuration has forgotten.
+        // If the copy fails, `result` mentions the old replicas, which are no longer configured.
         steps.extend(copy.into_iter().map(Step::may_fail));
         steps.extend(removals.filter(|_| !has_copy_failed(done)));
     } else {

@@ -19,18 +19,17 @@ use crate::steps::mirror::Replicas;
 use crate::steps::{guest, replica_checks};
 use crate::{LogicalUnit, need, node, wrong_input, wrong_state};
 
-/// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
     instance: Instance,
     survivor: NodeUuid,
     victim: NodeUuid,
-    /// The disks whose replicas refuse each other.
+    /// The disks that have a split brain.
     disks: Vec<u32>,
     warning: String,
 }
 
-/// The node whose data stay, and the other one.
+/// Returns the survivor and the victim, in DRBD's split brain terms.
 fn sides<'a>(
     op: &InstanceResolveSplitBrain,
     state: &'a ClusterState,
@@ -120,7 +119,7 @@ impl LogicalUnit for InstanceResolveSplitBrain {
         let [victims, _] = Replicas::of(&plan.instance, plan.victim).split(&plan.disks);
         let record = Act::Config(survivors.record(&ReplicaUpdate::Resolve { keep: plan.survivor }));
 
-        // This fails while somebody has a disk mounted.
+        // This fails while a disk is mounted.
         let mut steps = victims.follow();
         steps.push(
             Step::new("record which replicas are kept", record).says(&plan.warning).settles(),

@@ -1,4 +1,4 @@
-//! What a failover does, and when it is refused.
+//! Tests of OP_INSTANCE_FAILOVER.
 
 use gantry_model::config::{AdminState, DiskTemplate, MirrorRole};
 use gantry_model::errors::FaultCode;
@@ -16,7 +16,7 @@ fn said(rig: &Rig, op: InstanceFailover) -> String {
     lines.join("\n")
 }
 
-/// Where `web1` is, where its other replicas are, and whether it runs there.
+/// Returns the primary and secondary nodes of `web1`, and the node on which its guest runs.
 fn places(rig: &Rig) -> (NodeUuid, Option<NodeUuid>, Option<NodeUuid>) {
     let instance = rig.instance();
     (instance.primary, instance.secondary, rig.nodes.places.get(&instance.uuid).copied())
@@ -175,7 +175,7 @@ fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed
     assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
 }
 
-/// The old node has booted, and disk 0 has lost its storage there.
+/// Sets up a source node that has rebooted and lost the storage of disk 0.
 fn with_one_disk_lost() -> (Rig, Facts) {
     let mut rig = with_mirrored_down();
     rig.nodes.disks.iter_mut().filter(|(at, _)| at.0 == node_id(2)).for_each(|it| *it.1 = None);

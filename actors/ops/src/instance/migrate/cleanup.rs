@@ -1,7 +1,7 @@
-//! The end of a migration that did not come to its own: where does the guest run? (I18)
+//! Cleanup after an interrupted migration: finds out where the guest runs.
 //!
-//! The epochs tell: one that is higher than the last on record has just been moved there, a lower
-//! one is an old run, which is ended and never taken for the instance.
+//! The run epochs decide. A guest whose epoch is higher than the recorded one has just migrated to
+//! its node. A guest with a lower epoch is stale: it is stopped and never adopted.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::replicas::Handover;
@@ -22,33 +22,35 @@ use crate::steps::mirror::Replicas;
 use crate::steps::relocation::{Script, stop_old};
 use crate::steps::{guest, mirror};
 
-/// What was decided.
+/// The plan of `gnt-instance migrate --cleanup`.
 #[derive(Serialize, Deserialize)]
 pub struct CleanUp {
-    /// The instance as it is.
+    /// The instance as currently configured.
     instance: Instance,
+    /// The node on which the guest runs.
     home: Node,
     other: Node,
-    /// The epoch under which it runs there.
+    /// The epoch of the guest that is kept.
     epoch: RunEpoch,
-    /// Whether it is stopped there, because it was to leave.
+    /// Whether that guest was paused for the migration and must be resumed.
     is_stopped: bool,
-    /// What is left of it on the other node.
+    /// The epoch of the leftover guest on the other node.
     left: Option<RunEpoch>,
-    /// The limits of the migration, if that rest still has memory that the guest needs.
+    /// The migration limits, if the leftover guest still has memory that the new guest needs.
     post_copy: Option<MigrationLimits>,
-    /// Whether the guest has not begun since the switch to post-copy.
+    /// Whether the migration switched to post-copy but the new guest has not been resumed yet.
     has_to_begin: bool,
 }
 
 impl CleanUp {
-    /// The node that the migration went to.
+    /// Returns the target node of the interrupted migration.
     pub(super) fn target(&self) -> &NodeName {
         if self.home.uuid == self.instance.primary { &self.other.name } else { &self.home.name }
     }
 }
 
-/// The node with the newest guest of the instance. If there is none, a silent node may have it.
+/// Returns the other node with the newest guest of the instance. If no node reports a newer guest,
+/// it prefers a node that did not answer, because the guest may be there.
 pub(super) fn other_node(
     state: &ClusterState,
     facts: &Facts,
@@ -75,13 +77,13 @@ pub(super) fn facts(
         mirror::check_usable(target)?;
     }
     let source = guest::primary(state, instance)?;
-    // Of a node that is marked offline, somebody has said that it runs nothing.
+    // By marking a node offline, the operator has confirmed that it runs no guests.
     let nodes = [Some(source.uuid), (!target.offline).then_some(target.uuid)];
     let query = guest::guest_query(instance);
     Ok(nodes.into_iter().flatten().map(|node| (node, query.clone())).collect())
 }
 
-/// Decides.
+/// Decides which guest to keep. Fails with `WrongState` if both guests run or neither can continue.
 pub(super) fn check(
     state: &ClusterState,
     facts: &Facts,
@@ -93,12 +95,12 @@ pub(super) fn check(
     let there = if target.offline { None } else { guest::running(facts, instance, target)? };
     let executes = |report: &&GuestReport| report.state == GuestState::Running;
     let newer = there.filter(|report| report.epoch > instance.run_epoch);
-    // One that is paused has run there, for example until its disk was full.
+    // A paused guest has already run on the target, for example until its disk was full.
     let moved =
         newer.filter(|report| matches!(report.state, GuestState::Running | GuestState::Paused));
     let stays = here.filter(|report| report.epoch == instance.run_epoch);
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
-    // What waits for its memory there has never executed.
+    // A guest that is still waiting for its memory has never run.
     let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
     let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
     // After the switch to post-copy there is no way back.
@@ -130,7 +132,7 @@ pub(super) fn check(
         }
     };
     let limits = MigrationLimits::of(&guest::cluster(state)?.hvparams_of(instance));
-    // A busy hypervisor reports another state, so the guest itself is asked in case of doubt.
+    // A busy hypervisor reports a different state, so in case of doubt the guest itself is asked.
     let may_be_needed = |left: &GuestReport| {
         limits.post_copy && left.epoch < epoch && left.state != GuestState::Moved
     };

@@ -1,4 +1,4 @@
-//! A guest that moves while it runs.
+//! The checks and steps of a live migration.
 
 pub(crate) mod with_disks;
 
@@ -30,29 +30,29 @@ use crate::steps::policy::check_new_group;
 use crate::steps::relocation::{Script, give, left_over, stop_old};
 use crate::steps::{guest, mirror};
 
-/// What was decided.
+/// The plan of a migration.
 #[derive(Serialize, Deserialize)]
 pub struct Migration {
-    /// The instance as it was.
+    /// The instance before the migration.
     instance: Instance,
     source: Node,
     target: Node,
-    /// The guest there, under its new epoch.
+    /// The guest on the target node, with its new epoch.
     spec: GuestSpec,
-    /// Whether it executes while its memory moves.
+    /// Whether the guest keeps running during the memory transfer.
     live: bool,
-    /// The memory that it must shrink to first, because the new node has no more.
+    /// The size to balloon the guest down to first, because the target node has no more memory.
     shrinks_to: Option<MiB>,
-    /// What is left on the new node of an old run.
+    /// The epoch of a stale guest on the target node.
     left: Option<RunEpoch>,
-    /// Lines for the job's log, said first.
+    /// The first lines of the job log.
     notes: Vec<String>,
-    /// Whether its new node was chosen among all.
+    /// Whether an allocator chose the target node.
     chosen: bool,
 }
 
 impl Migration {
-    /// The same to a node that was chosen among all, which is said first.
+    /// Adds the log message about the automatically chosen target node.
     pub(super) fn chosen(mut self, says: String) -> Self {
         self.notes.insert(0, says);
         self.chosen = true;
@@ -74,7 +74,7 @@ impl Migration {
     }
 }
 
-/// Decides; that the guest runs and can move is known.
+/// Plans the migration. The caller has checked that the guest is running and can migrate.
 pub(super) fn check(
     op: &InstanceMigrate,
     state: &ClusterState,
@@ -117,7 +117,7 @@ pub(super) fn check(
         None => spec.hvparams.clone(),
     };
     let mut hvparams = hvparams.on_accelerator(&movable.report.accelerator);
-    // A guest with local disks must not begin before the configuration names their copies.
+    // A guest with local disks must not resume before the configuration refers to their copies.
     if let HvParams::Kvm(params) = &mut hvparams
         && (mode != MigrationMode::Live || with_disks::is_needed(instance))
     {
@@ -137,7 +137,8 @@ pub(super) fn check(
     })
 }
 
-/// The new node must have a version of the hypervisor that can take the guest. In Ganeti's words.
+/// Checks that the target node's hypervisor version can accept the guest, and returns warnings for
+/// the job log. The messages are Ganeti's.
 fn check_versions(
     op: &InstanceMigrate,
     facts: &Facts,
@@ -179,15 +180,15 @@ fn check_versions(
     Ok(vec![mismatch, "  continuing anyway (told to ignore version mismatch)".to_owned()])
 }
 
-/// Of a version, which may stand among other words.
+/// Returns the first number in a version string, which may contain other words.
 fn first_number(version: &str) -> Option<u32> {
     let digits = version.split(|c: char| !c.is_ascii_digit()).find(|part| !part.is_empty());
     digits?.parse().ok()
 }
 
-/// All its steps. Up to the one in which the guest begins to execute on its new node everything can
-/// be taken back. The order of the undos matters: first the new node removes its guest, then the
-/// old one continues with the one that it has.
+/// Returns the steps of the migration. Every step before the guest resumes on the target node can
+/// be rolled back. The order of the rollback matters: the target node removes its guest first, and
+/// only then does the source node resume the original one.
 pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
     let mut script = Script::saying(plan.notes.clone());
@@ -196,7 +197,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     open_both(plan, &mut script);
     prepare(plan, &mut script);
     let split = send_memory(plan, &mut script, done);
-    // If the link has failed meanwhile, the guest has written to its old replica only.
+    // If the link failed in the meantime, the guest has written only to the source replica.
     script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
@@ -208,21 +209,22 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     }
     script.say(format!("* closing instance disks on node {}", source.name));
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
-    // A stop is done when the guest has ended, also if a disk stayed open.
+    // The stop succeeds once the guest has exited, even if a disk stayed open.
     script.add_all(Replicas::of(instance, source.uuid).follow());
     script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
     script.add_all(Replicas::of(instance, target.uuid).use_alone());
     script.steps_of(instance, target, plan.chosen)
 }
 
-/// Both replicas are primary, so both would ask to write alone if the link failed now.
+/// Records that the target's replicas take over. Both sides are primary at this point, so both
+/// would ask to write alone if the link failed now.
 fn hand_over_replicas(plan: &Migration) -> Option<Step> {
     let back = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
     let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
     Some(step.undone_by(Act::Config(back)))
 }
 
-/// The new node gets a guest that waits for the memory.
+/// Adds the steps that start a guest on the target node, which then waits for the memory.
 fn prepare(plan: &Migration, script: &mut Script) {
     let Migration { instance, source, target, spec, .. } = plan;
     if let Some(memory) = plan.shrinks_to {
@@ -239,7 +241,7 @@ fn prepare(plan: &Migration, script: &mut Script) {
     script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
 }
 
-/// Returns the guest if only a part of its memory is sent before it begins on the new node.
+/// Adds the steps of the memory transfer. Returns `Some` if the migration switched to post-copy.
 fn send_memory<'a>(
     plan: &'a Migration,
     script: &mut Script,
@@ -253,7 +255,7 @@ fn send_memory<'a>(
             script.say(
                 "* the instance writes faster than its memory is sent: switching to post-copy",
             );
-            // The last moment at which a replica that has fallen behind lets the guest stay.
+            // Last chance to keep the guest on the source if a replica has fallen behind.
             let replicas = Replicas::of(&plan.instance, plan.source.uuid);
             script.add_all(replicas.change(&ReplicaChange::Confirm));
             script.add_all(hand_over_replicas(plan));
@@ -266,7 +268,7 @@ fn send_memory<'a>(
     None
 }
 
-/// Sends the memory, or waits for the rest of it.
+/// Returns the step that starts the memory transfer, or keeps waiting for it.
 fn transfer(plan: &Migration, n_reports: usize) -> Step {
     let Migration { instance, source, target, .. } = plan;
     let migrate = calls::InstanceMigrate {
@@ -278,7 +280,7 @@ fn transfer(plan: &Migration, n_reports: usize) -> Step {
     Step::new(name, Act::call(source.uuid, migrate))
 }
 
-/// Lets the guest of this epoch execute.
+/// Returns the call that resumes the guest with this epoch.
 pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
     InstanceResume {
         instance: instance.uuid,
@@ -288,7 +290,7 @@ pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
     }
 }
 
-/// Both replicas of each disk are the same, and may be used at the same time.
+/// Adds the steps that synchronize both replicas of each disk and open them in shared mode.
 fn open_both(plan: &Migration, script: &mut Script) {
     let Migration { instance, source, target, .. } = plan;
     script.say("* checking disk consistency between source and target");
@@ -307,8 +309,9 @@ fn open_both(plan: &Migration, script: &mut Script) {
     }
 }
 
-/// The guest may come to the new node without anybody hearing of it, and end there. Whatever is
-/// started then must not be taken for it. It shares an entry with the call that it stands before.
+/// Reserves the new guest's epoch. The guest may reach the target node and exit there without the
+/// master noticing, and a guest that is started later must not be mistaken for it. This step shares
+/// a log entry with the call that follows it.
 fn reserve_epoch(plan: &Migration) -> Step {
     let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
     let change = InstanceChange::BeginMigration(open);
@@ -316,7 +319,7 @@ fn reserve_epoch(plan: &Migration) -> Step {
     Step::new("reserve an epoch for the migrated guest", act)
 }
 
-/// Ends the guest that waits for its memory. Replicas of disks are given up by their own undo.
+/// Returns the call that stops the incoming guest. Replicas are released by their own undo steps.
 fn take_back(plan: &Migration) -> InstanceStop {
     let whole = |disk: &&Volume| disk.replica.is_none();
     InstanceStop {

@@ -1,4 +1,5 @@
-//! The end of a migration whose guest runs on its new node and still fetches memory from the old.
+//! The post-copy phase of a migration: the guest runs on the target node and fetches its remaining
+//! memory from the source node.
 
 use gantry_model::config::{Instance, Node};
 use gantry_model::ids::{NodeUuid, RunEpoch};
@@ -12,24 +13,24 @@ use super::live::resume;
 use crate::steps::live_copy::report_after;
 use crate::steps::relocation::Script;
 
-/// How long the call after this many reports waits. Only between two calls does a new node whose
-/// daemon has restarted hear whom to expect, and the old node gives up after two minutes.
+/// Returns how long the next call waits before it reports. If the target node's daemon restarts, it
+/// learns which node to expect only between two calls, and the source gives up after two minutes.
 fn rest_report_after(n_reports: usize) -> Millis {
     Millis(if n_reports < 60 { 2_000 } else { 60_000 })
 }
 
-/// A guest between two nodes.
+/// A guest whose memory is split between two nodes.
 #[derive(Clone, Copy)]
 pub(super) struct Split<'a> {
     pub(super) instance: &'a Instance,
     pub(super) source: NodeUuid,
     pub(super) target: &'a Node,
-    /// Of the guest on the new node.
+    /// The epoch of the guest on the target node.
     pub(super) epoch: RunEpoch,
     pub(super) limits: MigrationLimits,
 }
 
-/// What the calls of one stage have reported so far.
+/// Returns the progress reports that the calls of one stage have returned so far.
 pub(super) fn reports(done: &[StepRecord], stage: MigrationStage) -> impl Iterator<Item = Sending> {
     let is_of_stage =
         move |it: &&StepRecord| it.call::<InstanceMigrate>().is_some_and(|it| it.stage == stage);
@@ -37,7 +38,7 @@ pub(super) fn reports(done: &[StepRecord], stage: MigrationStage) -> impl Iterat
 }
 
 impl Split<'_> {
-    /// The call for a stage of a live migration without disks.
+    /// Returns the call for one stage of a live migration without disks.
     pub(super) fn call(&self, stage: MigrationStage, report_after: Millis) -> InstanceMigrate {
         InstanceMigrate {
             instance: self.instance.uuid,
@@ -53,13 +54,13 @@ impl Split<'_> {
         }
     }
 
-    /// After this step the old node cannot continue the guest.
+    /// Switches to post-copy. After this step, the source node cannot resume the guest.
     pub(super) fn switch(&self) -> Step {
         let call = self.call(MigrationStage::Switch, report_after(0));
         Step::new("switch to post-copy", Act::call(self.source, call)).settles()
     }
 
-    /// Lets the guest execute, and tells its node who has the rest of its memory.
+    /// Resumes the guest and tells the target node which node has the remaining memory.
     pub(super) fn resume(&self) -> Step {
         let Self { instance, target, .. } = self;
         let call = InstanceResume { rest_from: Some(self.source), ..resume(instance, self.epoch) };
@@ -67,13 +68,13 @@ impl Split<'_> {
         Step::new(name, Act::call(target.uuid, call))
     }
 
-    /// The steps after [`Split::resume`], until the old guest may be ended.
+    /// Adds the steps that follow [`Split::resume`], until the source guest can be stopped.
     pub(super) fn send_rest(&self, script: &mut Script, done: &[StepRecord]) {
         let send = |n_reports: usize| {
             let call = self.call(MigrationStage::Rest, rest_report_after(n_reports));
             Step::new("send the rest of the memory", Act::call(self.source, call))
         };
-        // Each transfer follows a call of the new node, which may say that none is needed.
+        // Each transfer follows a resume call, whose answer may be that no memory is missing.
         let mut needs = done.iter().filter(|it| it.call::<InstanceResume>().is_some());
         let mut reports = reports(done, MigrationStage::Rest);
         for n_reports in 0.. {

@@ -1,4 +1,4 @@
-//! What a migration does, when it is refused, and what its clean-up finds.
+//! Tests of OP_INSTANCE_MIGRATE and its cleanup.
 
 use gantry_model::config::MirrorRole;
 use gantry_model::ids::RunEpoch;
@@ -23,7 +23,8 @@ fn cleanup() -> InstanceMigrate {
     InstanceMigrate { cleanup: true, ..migrate() }
 }
 
-/// `web1` belongs to node 3 and runs there, in the last epoch; nothing is shared any more.
+/// Asserts that `web1` runs on its new primary node 3 with the latest epoch, and that its disks are
+/// no longer in shared mode.
 fn assert_moved(rig: &Rig) {
     let instance = rig.instance();
     assert_eq!((instance.primary, instance.secondary), (node_id(3), Some(node_id(2))));
@@ -62,7 +63,7 @@ fn the_guest_moves_while_it_runs_under_the_next_epoch() {
 fn a_guest_that_was_lost_on_its_way_has_had_its_epoch_for_itself() {
     let mut rig = with_half_a_migration();
     let moved = rig.nodes.guests.values().next().expect("it runs").epoch;
-    // Both machines lose their power before the entry that would note the move.
+    // Both nodes lose power before the migration is recorded in the log.
     rig.nodes.lose_power(node_id(3));
     rig.nodes.lose_power(node_id(2));
     rig.run(startup());
@@ -173,7 +174,7 @@ fn a_transfer_that_takes_long_is_waited_for_step_by_step() {
         let steps = op.steps(&plan, &done);
         assert_eq!(steps.iter().filter(|step| is_transfer(step)).count(), n_reports + 1);
         let n_done = steps.iter().rposition(is_transfer).expect("there is one") + 1;
-        // Later steps say nothing: the progress comes with the node's answer.
+        // Later steps log nothing, because the node's answer carries the progress.
         let first = "* migrating instance to node3\n* starting memory transfer";
         assert_eq!(steps[n_done - 1].says.as_deref(), (n_reports == 0).then_some(first));
         let result = |step: &Step| {
@@ -205,7 +206,7 @@ fn a_clean_up_lets_a_guest_continue_that_was_stopped_to_leave() {
     assert!(rig.nodes.shells.is_empty());
 }
 
-/// The other node may have let it execute, and has forgotten everything.
+/// The target node may have run the guest and then lost all trace of it.
 #[test]
 fn a_guest_whose_memory_has_moved_is_started_again_and_never_continued() {
     let mut rig = with_mirrored();
@@ -271,7 +272,8 @@ fn a_start_removes_what_a_finished_migration_left_on_the_old_node() {
     assert_eq!(rig.nodes.guests.len(), 1);
 }
 
-/// The steps of a migration whose calls answer like this, each with whether it settles.
+/// Runs a migration whose calls are answered by `answer`. Returns the first word of each relevant
+/// step's name, and whether the step settles.
 fn steps_with(mut answer: impl FnMut(&str) -> Option<CallAnswer>) -> Vec<(String, bool)> {
     let rig = with_mirrored();
     let facts = rig.facts(&migrate().into()).expect("they can be named");

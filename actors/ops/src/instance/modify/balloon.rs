@@ -1,4 +1,4 @@
-//! The memory that a running guest uses (rows S70, S71).
+//! Changes the memory of a running guest with the balloon device.
 
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
@@ -40,7 +40,8 @@ pub(super) fn change(
         )));
     }
     if wanted > used && !op.force {
-        // Asked for more than any promise, so that its own does not count and others keep theirs.
+        // Ask for more than any reservation, so that the instance's own reservation is ignored
+        // while those of other instances still count.
         let info = need(facts, node, &Question::node())?;
         let room = memory::free_for(state, node.uuid, info, (plan.old.uuid, MiB(u64::MAX)));
         if wanted > room {
@@ -52,7 +53,7 @@ pub(super) fn change(
     Ok(())
 }
 
-/// A warning if a guest that was shrunk stays below its new `minmem`.
+/// Returns a warning if a ballooned guest stays below its new `minmem`.
 pub(super) fn below_minimum(
     op: &InstanceSetParams,
     plan: &Plan,
@@ -68,7 +69,7 @@ pub(super) fn below_minimum(
     })
 }
 
-/// The step that changes the memory which the guest uses on its primary node.
+/// Returns the step that sets the guest's memory on its primary node.
 pub(crate) fn step(instance: &Instance, memory: MiB) -> Step {
     let hypervisor = instance.hypervisor();
     let change = Hotplug::Balloon(memory);

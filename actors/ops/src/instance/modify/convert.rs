@@ -1,7 +1,8 @@
-//! Another disk template for an instance (rows I14, D93, D120, S110 to S112).
+//! Converts an instance to another disk template.
 //!
-//! Between `plain` and `drbd` the volume of a stopped instance stays where it is, and only gains or
-//! loses its replica. Any other conversion copies to new disks, and removes the old ones last.
+//! Between `plain` and `drbd`, a stopped instance's volumes stay in place and only gain or lose
+//! their replicas. Every other conversion copies the data to new disks and removes the old ones
+//! last.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{DiskKind, NewDisk};
@@ -48,7 +49,7 @@ fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
     is_stopped && old.disk_template.features().in_place_conversion == Some(new)
 }
 
-/// Whether the guest runs, and its hypervisor can copy the disks meanwhile.
+/// Whether the guest is running and its hypervisor can copy the disks live.
 fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
     let keeps_device =
         plan.old.disk_template.features().live_conversion && new.features().live_conversion;
@@ -56,7 +57,7 @@ fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
     plan.runs && plan.old.admin_state == AdminState::Up && can_copy
 }
 
-/// The instance with disks of the new template, whose ids and sizes are still the old ones.
+/// Returns the instance with disks of the new template, which still have their old ids and sizes.
 fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instance>, Fault> {
     let Some(template) = op.disk_template else { return Ok(None) };
     let old = guest::find(state, &op.instance_name)?;
@@ -114,14 +115,15 @@ fn locate(
     Ok(location)
 }
 
-/// What the new disks are made of. In place, that is the whole volume under a replica.
+/// Returns the source volumes of the new disks. For an in-place conversion, a replica's source is
+/// its whole data volume.
 fn sources(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
     let source =
         |volume: Volume| volume.data_volume().filter(|_| is_in_place(old, new)).unwrap_or(volume);
     old.volumes(old.primary).into_iter().map(source).collect()
 }
 
-/// The nodes on which whole disks are created.
+/// Returns the nodes on which new volumes are created.
 fn creating(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
     new.nodes().skip(usize::from(is_in_place(old, new.disk_template)))
 }
@@ -193,19 +195,20 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The primary replicas are current, which they can only know together with the secondary ones.
+/// Returns the steps that verify that the primary replicas are current. The secondary replicas are
+/// connected first, because a primary replica cannot tell on its own.
 fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
     let other = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
     let checks = Replicas::of(old, old.primary).change(&ReplicaChange::Verify);
     other.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
 }
 
-/// `used` has the sizes that the guest has seen.
+/// Plans an in-place conversion. `measured` has the disk sizes that the guest has seen.
 fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Plan) {
     let old = &plan.old;
     let other = guest::online_secondary(state, old).map(|node| node.uuid);
     plan.before.extend(check_source(old, other));
-    // This fails while somebody has a disk mounted.
+    // This fails while a disk is mounted.
     plan.before.extend(steps_on(old, old.primary, false));
     if let Some(secondary) = new.secondary {
         let adopt = ReplicaChange::Adopt { owner: old.name.clone() };
@@ -213,7 +216,7 @@ fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Pl
         plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
         return;
     }
-    // The guest gets the padding that DRBD has kept from it.
+    // The guest can now read the padding that DRBD hid from it.
     for (disk, volume) in used.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes) {
         plan.before.extend(wipe_parts(&volume, disk.size, new.primary));
     }
@@ -223,7 +226,7 @@ fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Pl
     } else {
         plan.lines.push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
     }
-    // Last, because its failure ends the job.
+    // This comes last, because its failure ends the job.
     plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
 }
 

@@ -1,4 +1,4 @@
-//! What changes of disks and interfaces share, and those of interfaces (row O117).
+//! NIC changes, and the helpers that NIC and disk changes share.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{DISKS_MAX, NICS_MAX, Nic};
@@ -13,7 +13,7 @@ use crate::instance::checks::nics::{Wiring, check_request, of_nic};
 use crate::steps::guest;
 use crate::wrong_input;
 
-/// Most changes of each kind of device in one opcode: enough to replace all of them.
+/// Maximum number of changes per device kind in one opcode. It is enough to replace all devices.
 const CHANGES_MAX: usize = 2 * DISKS_MAX as usize;
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
@@ -48,7 +48,7 @@ fn check_changes<V: Default + PartialEq>(
     Ok(())
 }
 
-/// The place in a list of devices, which are given by their names and ids, that a change means.
+/// Returns the index that a change refers to. `devices` holds each device's name and UUID.
 pub(super) fn position<V>(
     kind: &str,
     change: &DeviceChange<V>,
@@ -126,7 +126,7 @@ pub(super) fn change_nics(
     }
 }
 
-/// As Ganeti prints a missing value.
+/// Formats a missing value as `None`, as Ganeti does.
 pub(super) fn or_none(value: Option<impl ToString>) -> String {
     value.map_or("None".to_owned(), |value| value.to_string())
 }

@@ -1,7 +1,7 @@
-//! Adding, changing, removing, attaching and detaching disks (row O117).
+//! Adds, modifies, removes, attaches and detaches an instance's disks.
 //!
-//! All disks of an instance have one template. It becomes diskless when its last disk leaves, and
-//! then takes the template of the next one that it gets.
+//! All disks of an instance have the same template. An instance becomes diskless when it loses its
+//! last disk, and then takes the template of the next disk that it gets.
 
 use std::collections::BTreeMap;
 
@@ -61,13 +61,14 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     Ok(())
 }
 
-/// One job attaches at a time, so the disk that it has found stays as it is.
+/// Returns the lock that serializes attach jobs, so that a detached disk cannot change after a job
+/// has looked it up.
 pub(super) fn lock(op: &InstanceSetParams) -> Option<(LockName, LockMode)> {
     let attaches = op.disks.iter().any(|change| change.action == DeviceAction::Attach);
     attaches.then(|| (LockName::detached_disks(), LockMode::Exclusive))
 }
 
-/// The template of the disks that the opcode creates.
+/// Returns the template of the disks that the opcode creates.
 fn new_template(op: &InstanceSetParams, instance: &Instance, cluster: &Cluster) -> DiskTemplate {
     let fits = |it: &DiskTemplate| *it != DiskTemplate::Diskless && !it.is_mirrored();
     let default = || cluster.enabled_disk_templates.iter().copied().find(fits);
@@ -80,7 +81,8 @@ fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster
     values.vg.as_deref().unwrap_or_else(|| (template.rules().pool)(cluster))
 }
 
-/// How much the new disks take from each pool, and the question for its room. Records take nothing.
+/// Returns the space that the new disks need in each pool, with the query for the pool's free
+/// space. Disks of kind `Record` need none.
 fn needed<'a>(
     op: &'a InstanceSetParams,
     instance: &Instance,
@@ -207,7 +209,7 @@ fn attach(
     }
     let index = u32::try_from(at).unwrap_or(u32::MAX);
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
-    // A file stays where it is: if its node died after moving it, the record would have lost it.
+    // Files are not moved: if the node died after the move, the configuration would lose them.
     if !disk.template().is_files() {
         plan.before.extend(give_to(old, &mut disk, (owner, &old.name)));
     }
@@ -250,7 +252,7 @@ fn new_disk(
         DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
     request.metavg = values.metavg.clone();
     request.spindles = values.spindles;
-    // Unless others are given, the provider and the parameters are those of the first disk.
+    // The provider and its parameters default to those of the first disk.
     if op.ext_params.is_empty()
         && let Some(first) = instance.disks.first()
     {
@@ -259,7 +261,7 @@ fn new_disk(
     check_disk(template, at, &request)?;
     let index = u32::try_from(at).unwrap_or(u32::MAX);
     let pool = pool(values, template, defaults.cluster);
-    // A file goes beside the others, which may be in a directory of the instance's choice.
+    // A new file goes next to the existing ones, which may be in a custom directory.
     let first = instance.disks.first().map(|first| first.location.pool());
     let below = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
     let directory = below.and_then(|below| below.rsplitn(3, '/').nth(2));
@@ -280,7 +282,7 @@ fn new_disk(
     })
 }
 
-/// Gives the instance the template of its disks.
+/// Sets the instance's disk template to match its disks.
 fn follow_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
     let template = plan.new.disks.first().map_or(DiskTemplate::Diskless, Disk::template);
     if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|it| *it != template) {
@@ -311,7 +313,7 @@ fn check_disks(
     if let Some((_, name)) = names.iter().enumerate().find(|(at, it)| names[..*at].contains(it)) {
         return Err(wrong_input(format!("two disks of the instance would have the name {name}")));
     }
-    // The next start would overwrite its data.
+    // The next start would overwrite the data of a disk that was renamed to a firmware name.
     let is_repurposed = |disk: &&Disk| {
         disk.is_firmware()
             && old.disks.iter().any(|it| it.uuid == disk.uuid && it.firmware() != disk.firmware())

@@ -1,9 +1,9 @@
-//! What a running guest gets at once: added, removed and rewired disks and interfaces (row Z24),
-//! and more CPUs and memory if it has room for them.
+//! Hotplugs changes into a running guest: added, removed and reconfigured disks and NICs, and more
+//! vCPUs and memory up to the guest's limits.
 //!
-//! A disk leaves the guest before the configuration forgets it, and the job fails if the guest
-//! keeps it. All else follows the change of the configuration; a failure there is only a warning,
-//! and the answer says that the change needs a restart.
+//! A disk is unplugged before it is removed from the configuration, and the job fails if the guest
+//! does not release it. All other changes follow the configuration change. If one of them fails,
+//! the job logs a warning and its result reports that the change needs a restart.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{Disk, Nic};
@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use super::{Plan, only_in};
 use crate::steps::guest;
 
-/// One change of the guest.
+/// One change to the running guest.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Plug {
-    /// Such as `disk/1`: the device's place after the change, or before its removal.
+    /// A name such as `disk/1`, with the device's index after the change or before its removal.
     device: String,
     change: Hotplug,
 }
 
-/// All changes, removals first, so that their places are free again.
+/// Returns all hotplug changes. Removals come first, so that their slots are free again.
 pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
     let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
     let old = old?;
@@ -43,7 +43,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
-    // A guest that is about to get UEFI or a TPM would see that disk as an ordinary one.
+    // A guest that is about to get UEFI or a TPM would see the firmware disk as an ordinary disk.
     for disk in only_in(&plan.new, &plan.old).filter(|it| !plan.switches && !it.is_firmware()) {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
@@ -55,7 +55,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     }
     if let HvParams::Kvm(params) = &old.hvparams {
         let mut add = |name: &str, change| plugs.push(Plug { device: name.to_owned(), change });
-        // Only the node knows the limits that the guest was started with, and it names them.
+        // Only the node knows the limits that the guest was started with, so it reports violations.
         if plan.touches("be/vcpus") && params.max_vcpus > 0 && plan.running_vcpus < new.vcpus {
             add("be/vcpus", Hotplug::Vcpus(new.vcpus));
         }
@@ -95,12 +95,13 @@ fn removes_disk(plug: &&Plug) -> bool {
     matches!(plug.change, Hotplug::RemoveDisk(_))
 }
 
-/// The steps before the change of the configuration.
+/// Returns the steps that run before the configuration change.
 pub(super) fn steps_before(plan: &Plan) -> impl Iterator<Item = Step> {
     plan.plugs.iter().filter(removes_disk).map(|plug| step(plan, plug))
 }
 
-/// The steps after it. An interface that the guest has kept cannot come back with other values.
+/// Returns the steps that run after the configuration change. A NIC that the guest did not release
+/// is not plugged in again with its new values.
 pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
     let is_possible = |plug: &&Plug| match &plug.change {
         Hotplug::AddNic { nic, .. } => !has_failed(&Hotplug::RemoveNic(nic.uuid), done),
@@ -110,7 +111,7 @@ pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
     plugs.map(|plug| step(plan, plug).may_fail()).collect()
 }
 
-/// The names of the changes that a running guest only gets at its next start.
+/// Returns the names of the changes that take effect only at the guest's next start.
 pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
     let has_other_mode = |index: &str| {
         let new = plan.new.disks.iter().find(|disk| disk.index.to_string() == index);

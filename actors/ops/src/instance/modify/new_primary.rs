@@ -1,4 +1,4 @@
-//! Another primary node for a stopped instance whose disks the operator has copied there.
+//! Changes the primary node of a stopped instance whose disks the operator has copied there.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::{AdminState, Instance};

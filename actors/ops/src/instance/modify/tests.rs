@@ -1,4 +1,4 @@
-//! What a change or a new name does to an instance, and when it is refused.
+//! Tests of OP_INSTANCE_SET_PARAMS and OP_INSTANCE_RENAME.
 
 use gantry_engine::jobs::Next;
 use gantry_model::config::{AdminState, DiskTemplate};

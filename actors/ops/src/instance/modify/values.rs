@@ -1,4 +1,4 @@
-//! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
+//! Changes an instance's parameters, OS and offline flag.
 
 use gantry_model::config::{AdminState, Cluster};
 use gantry_model::errors::Fault;

@@ -70,7 +70,7 @@ fn a_soft_reboot_resets_a_running_guest_in_place() {
     assert_eq!(rig.instance().admin_state, AdminState::Up, "as in Ganeti");
 }
 
-/// The calls of a reboot that stop the guest: their time, and how many disks they give up.
+/// Returns the timeout and the number of deactivated disks for each stop call of a reboot.
 fn stops(rig: &Rig, reboot_type: RebootType) -> Vec<(Millis, usize)> {
     let op = reboot(reboot_type).into();
     let plan = rig.check(&op).expect("not refused");

@@ -1,4 +1,4 @@
-//! OP_INSTANCE_REMOVE_SNAPSHOT. Ganeti has no such opcode.
+//! OP_INSTANCE_REMOVE_SNAPSHOT: deletes a snapshot. Ganeti has no such opcode.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

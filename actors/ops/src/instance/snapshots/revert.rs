@@ -1,4 +1,4 @@
-//! OP_INSTANCE_REVERT_SNAPSHOT. Ganeti has no such opcode.
+//! OP_INSTANCE_REVERT_SNAPSHOT: reverts an instance to a snapshot. Ganeti has no such opcode.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -34,7 +34,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
             let text = format!("snapshot {} is incomplete; remove it", plan.snapshot.name);
             return Err(wrong_state(text));
         }
-        // Another snapshot can take the place of an interrupted revert if it has all of its disks.
+        // This revert supersedes an interrupted one if it covers all of that one's disks.
         let own = &plan.snapshot.disks;
         let others = plan.instance.snapshots.iter_mut().filter(|it| it.state == Reverting);
         others
@@ -53,7 +53,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
         states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
     }
 
-    /// Nothing is rolled back: the old content is gone with the first disk.
+    /// Nothing is rolled back, because the old content is lost once the first disk is reverted.
     fn steps(&self, plan: &Subject, _done: &[StepRecord]) -> Vec<Step> {
         let Subject { instance, snapshot } = plan;
         let newer = instance.disks.iter().filter(|disk| !snapshot.disks.contains(&disk.uuid));

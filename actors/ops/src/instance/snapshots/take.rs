@@ -1,4 +1,4 @@
-//! OP_INSTANCE_TAKE_SNAPSHOT. Ganeti has no such opcode.
+//! OP_INSTANCE_TAKE_SNAPSHOT: takes a snapshot of an instance. Ganeti has no such opcode.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -18,7 +18,8 @@ use crate::steps::growth::check_finished;
 use crate::steps::guest;
 use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
 
-/// One more than the highest number, so that a name does not come back while later ones exist.
+/// Returns the default name `snapN`, where N is one more than the highest number in use. A name is
+/// therefore not reused while newer snapshots exist.
 fn next_name(instance: &Instance) -> String {
     let number = |it: &Snapshot| it.name.strip_prefix("snap")?.parse::<u32>().ok();
     format!(
@@ -88,8 +89,8 @@ impl LogicalUnit for InstanceTakeSnapshot {
         states.instance(&self.instance_name).set("SNAPSHOT_NAME", &plan.snapshot.name)
     }
 
-    /// A failure is cleaned up by steps instead of undos, because the snapshot must stay listed if
-    /// that fails, too. A canceled job takes no more steps.
+    /// A failure is cleaned up by forward steps instead of undos, because the snapshot must stay
+    /// listed if the cleanup fails too. A canceled job runs no more steps, so it does use undos.
     fn steps(&self, plan: &Subject, done: &[StepRecord]) -> Vec<Step> {
         let name = &plan.snapshot.name;
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));

@@ -1,4 +1,4 @@
-//! What snapshots forbid, and what is left of one whose job fails.
+//! Tests of the snapshot opcodes, including interrupted and failed jobs.
 
 use gantry_model::config::DiskTemplate::{File, Plain};
 use gantry_model::errors::{Fault, FaultCode};

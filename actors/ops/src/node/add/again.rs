@@ -1,9 +1,8 @@
-//! A node that is in the cluster comes again (row S139): it has lost its disk, or is another
-//! machine under the old name.
+//! Re-adds an existing node that has lost its disk or was replaced by a machine of the same name.
 //!
-//! It may have forgotten what it has promised as a holder of the log, a vote above all. So it is no
-//! candidate any more and the log's members are changed before the token counts; then it is a node
-//! like one that has just been added. Whether it becomes a candidate again is a matter of the pool.
+//! The node may have forgotten its promises as a Raft member, above all its vote. It is therefore
+//! demoted and removed from the Raft membership before its token is redeemed. After that it is like
+//! a newly added node, and becomes a master candidate again if the pool needs one.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +18,13 @@ use serde::{Deserialize, Serialize};
 
 use super::check_addresses;
 
-/// What was decided.
+/// The plan for re-adding a node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Again {
     node: NodeUuid,
-    /// Its role until now.
+    /// The node's previous role.
     role: NodeRole,
-    /// Whether it has voted as a witness until now.
+    /// Whether the node was a witness.
     witness: bool,
     change: NodeChange,
 }
@@ -44,7 +43,7 @@ impl Again {
         let role =
             if master_capable && is_needed { NodeRole::Candidate } else { NodeRole::Regular };
         let address = Some(op.address.clone());
-        // It has answered, so it has power.
+        // The node has made contact, so it is powered on.
         let powered = (!node.powered).then_some(true);
         let cpu_level = Some(op.cpu_level);
         let change = NodeChange { role: Some(role), address, powered, cpu_level, ..change.clone() };
@@ -78,7 +77,7 @@ impl Again {
             let step = Step::new(name, Act::change(change(out)));
             steps.push(step.undone_by(Act::change(change(back))));
         }
-        // Also of one that is none: it may have ceased to be one a moment ago.
+        // Wait even if the node has no Raft role, because it may have lost it only a moment ago.
         steps.push(Step::new(
             format!("remove the log from node {name}"),
             Act::AwaitHolder { node, in_service: false },
@@ -98,10 +97,10 @@ impl Again {
     }
 }
 
-/// Whether a node may come again and be like that; gives the node as it is.
+/// Checks that a node can be re-added with these options, and returns its current configuration.
 ///
-/// Asked when the token is made, so that whoever asks for it learns it at once, and again when the
-/// node comes. In Ganeti's words and order.
+/// It is called when the token is issued, so that the operator sees errors immediately, and again
+/// when the node joins. The messages and their order are Ganeti's.
 pub fn check_readd<'a>(
     state: &'a ClusterState,
     name: &NodeName,
@@ -170,7 +169,7 @@ mod tests {
         assert_eq!(rig.step_names(readd_node()), names);
         rig.run(readd_node());
         let node = rig.state.node_by_name(&node_name(2)).expect("a member");
-        // The pool has room for it.
+        // The candidate pool has room for the node.
         assert_eq!((node.role(), node.address.as_str()), (NodeRole::Candidate, "192.0.2.9:1811"));
         assert_eq!(rig.step_names(readd_node()), [""; 0], "the same key again changes nothing");
     }

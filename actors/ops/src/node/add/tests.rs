@@ -113,7 +113,7 @@ fn pair<V>(name: &str, value: V) -> BTreeMap<String, V> {
     BTreeMap::from([(name.to_owned(), value)])
 }
 
-/// The same cluster with a master that replicates over another address.
+/// Gives the master a secondary IP for replication.
 fn two_homed(mut rig: Rig) -> Rig {
     rig.change_node(1, |node| node.secondary_ip = address("198.51.100.1"));
     rig.state.master = Some(node_id(1));

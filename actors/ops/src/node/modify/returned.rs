@@ -1,8 +1,8 @@
-//! The guests of a node that goes out of use, or comes back.
+//! Handles the guests of a node that goes offline or comes back online.
 //!
-//! A node that is marked offline is left alone by everybody, so nothing should run there. While it
-//! is offline other nodes may take its instances over. What it still runs of them must end before
-//! anybody counts on the node again, unless it is all that runs of the instance.
+//! Nothing contacts an offline node, so it should run no guests. While it is offline, other nodes
+//! may take over its instances. Its stale guests must be stopped before the node is used again. If
+//! such a guest is the instance's only running one, the node stays offline instead.
 
 use std::sync::Arc;
 
@@ -23,19 +23,19 @@ use serde::{Deserialize, Serialize};
 use crate::need;
 use crate::steps::guest;
 
-/// Most instances that a refusal names. More would bury what to do.
+/// Maximum number of instance names in an error message. More would bury the advice that follows.
 const NAMED_MAX: usize = 5;
 
-/// A guest that is not the instance any more.
+/// A stale guest, whose instance has moved to another node or was removed.
 #[derive(Serialize, Deserialize)]
 pub(super) struct OldGuest {
-    /// What it is called.
+    /// The instance's name.
     name: String,
-    /// What ends it, and no other.
+    /// The call that stops only this guest.
     stop: InstanceStop,
 }
 
-/// The instances that may have been on the node when it was given up.
+/// Returns locks for the instances that may have been failed over while the node was offline.
 pub(super) fn locks(
     state: &ClusterState,
     node: &Node,
@@ -44,8 +44,8 @@ pub(super) fn locks(
     beside.map(|instance| (LockName::instance(&instance.name), LockMode::Exclusive))
 }
 
-/// Refuses to leave a node alone that runs guests. One that does not answer is down, or nobody can
-/// ask it to stop them.
+/// Fails with `WrongState` if the node runs guests. A node that does not answer passes: either it
+/// is down, or it cannot be told to stop them.
 pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Result<(), Fault> {
     let Some(guests) = facts.answer(node.uuid, &Question::guests()) else { return Ok(()) };
     let mut names: Vec<&str> = guests
@@ -72,7 +72,7 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// What a node runs of instances that have gone elsewhere, or that are there no more.
+/// Returns the node's guests whose instances have moved to another node or were removed.
 fn gone<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
@@ -83,7 +83,7 @@ fn gone<'a>(
     with_instance.filter(|(_, instance)| instance.is_none_or(|i| i.primary != node.uuid))
 }
 
-/// Asks the new nodes of these instances whether they run there.
+/// Returns queries that ask the new primary nodes of these instances whether they run them.
 pub(super) fn more_facts(
     state: &ClusterState,
     facts: &Facts,
@@ -93,7 +93,7 @@ pub(super) fn more_facts(
     elsewhere.map(|instance| (instance.primary, guest::guest_query(instance))).collect()
 }
 
-/// Whether a guest is all that runs of an instance that should run.
+/// Fails with `WrongState` if the instance should be running and only `node` runs it.
 fn check_copy(
     state: &ClusterState,
     facts: &Facts,
@@ -119,7 +119,7 @@ fn check_copy(
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// Those that it runs and should not.
+/// Returns the stale guests that the node must stop.
 pub(super) fn old_guests(
     state: &ClusterState,
     facts: &Facts,
@@ -130,7 +130,7 @@ pub(super) fn old_guests(
     for (_, instance) in alive {
         instance.map_or(Ok(()), |instance| check_copy(state, facts, node, instance))?;
     }
-    // `migrate --cleanup` fetches the memory that such a guest still has.
+    // Keep the source guest of a post-copy migration: `migrate --cleanup` fetches its memory.
     let outdated = gone(state, facts, node).filter(|(it, _)| it.state != GuestState::Leaving);
     let old = outdated.map(|(report, _)| {
         let instance = state.instances.get(&report.instance);
@@ -144,7 +144,7 @@ pub(super) fn old_guests(
         OldGuest { name: report.name.to_string(), stop }
     });
     let mut old: Vec<_> = old.collect();
-    // Its guest has ended, but a mapping that Ceph has blocklisted must not be used again.
+    // Even if the guest has exited, a mapping that Ceph has blocklisted must not be used again.
     for instance in state
         .instances
         .values()
@@ -165,7 +165,7 @@ pub(super) fn old_guests(
     Ok(old)
 }
 
-/// Ends them; each is named.
+/// Returns the steps that stop the stale guests, each with a warning that names the instance.
 pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> Vec<Step> {
     let step = |guest: &OldGuest| {
         let name = &guest.name;

@@ -1,4 +1,4 @@
-//! Which role a node has after a change of its flags, and why not another. Pure.
+//! Validates changes to a node's flags and computes its new role.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use gantry_model::config::{Node, NodeRole, NodeTermsError};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::NodeSetParams;
 
-/// Whether a candidate may become something else by it.
+/// Whether the opcode may demote a master candidate.
 pub(super) fn might_demote(op: &NodeSetParams) -> bool {
     op.master_candidate == Some(false)
         || op.offline == Some(true)
@@ -15,7 +15,7 @@ pub(super) fn might_demote(op: &NodeSetParams) -> bool {
         || op.master_capable == Some(false)
 }
 
-/// A change of a node, as things are.
+/// A requested node change, together with the current state.
 pub(super) struct Case<'a> {
     pub(super) op: &'a NodeSetParams,
     pub(super) state: &'a ClusterState,
@@ -23,15 +23,15 @@ pub(super) struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// What is asked of the flags and cannot be. In Ganeti's order, so that of several reasons the
-    /// same is told.
+    /// Rejects invalid flag changes. The checks are in Ganeti's order, so that the same error is
+    /// reported when several apply.
     pub(super) fn check_flags(&self) -> Result<(), Fault> {
         let Self { op, state, node } = self;
         let name = &node.name;
         let refuse = |code, text: String| Err(Fault::new(code, text));
         let is_master = state.master == Some(node.uuid);
-        // Unlike Ganeti, a flag that the master already has is accepted: a script that brings
-        // nodes back need not know which of them has become the master.
+        // Unlike in Ganeti, setting a flag to the value that the master already has is accepted, so
+        // a script that brings nodes back need not know which of them has become the master.
         let sets_role =
             op.master_candidate == Some(false) || [op.drained, op.offline].contains(&Some(true));
         if sets_role && is_master {
@@ -67,13 +67,13 @@ impl Case<'_> {
         Ok(())
     }
 
-    /// A machine that was switched off is not used before somebody has switched it on (P35), and
-    /// only where there is a switch it is known whether it is on (P38).
+    /// A node that was powered off cannot go online until it is powered on. The power state can be
+    /// set only for nodes with out-of-band management.
     fn check_power(&self) -> Result<(), Fault> {
         let Self { op, state, node } = self;
         let name = &node.name;
         let has_switch = state.oob_program(node).is_some();
-        // Of a flag that is not set nothing is unset.
+        // Clearing `offline` on a node that is already online changes nothing.
         let comes_back = op.offline == Some(false) && node.offline;
         let text = if has_switch && comes_back && !(node.powered || op.powered == Some(true)) {
             format!(
@@ -91,8 +91,8 @@ impl Case<'_> {
         Err(Fault::new(FaultCode::WrongState, text))
     }
 
-    /// Its role afterwards, and what there is to say about it. Whoever comes back into use becomes
-    /// a candidate if one is needed (P32).
+    /// Returns the node's new role and lines for the job log. A node that returns to service
+    /// becomes a master candidate if the pool needs one.
     pub(super) fn new_role(&self) -> (NodeRole, Vec<String>) {
         let Self { op, state, node } = self;
         let mut lines = Vec::new();
@@ -133,12 +133,12 @@ impl Case<'_> {
         (new, lines)
     }
 
-    /// Whether a node that was out of use is talked to again.
+    /// Whether the change brings an offline node back online.
     pub(super) fn brings_back(&self) -> bool {
         self.node.role() == NodeRole::Offline && self.new_role().0 != NodeRole::Offline
     }
 
-    /// Whether it goes out of use with whatever it runs.
+    /// Whether the node goes offline without `--force`, so that it must not be running guests.
     pub(super) fn leaves_guests(&self) -> bool {
         self.op.offline == Some(true) && !self.node.offline && !self.op.force
     }

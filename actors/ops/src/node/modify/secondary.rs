@@ -1,12 +1,13 @@
-//! Whether a node may get another address to replicate disks over: all nodes have one, or none.
-//! Pure. Deliberately absent: whether the node has that address, which whoever replicates asks.
+//! Validates a change of a node's secondary IP. Either all nodes have one or none does.
+//!
+//! Whether the node really has the address is checked later, when disks replicate over it.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::NodeSetParams;
 
-/// What there is to say about it, if anything.
+/// Checks the new secondary IP, and returns a warning for the job log if there is one.
 pub(super) fn check(
     op: &NodeSetParams,
     state: &ClusterState,

@@ -16,14 +16,14 @@ fn role(rig: &Rig, number: u8) -> NodeRole {
     rig.state.nodes[&node_id(number)].role()
 }
 
-/// Three candidates are wanted and there; of a fourth node nobody knows.
+/// A cluster in which all three nodes are master candidates.
 fn full() -> Rig {
     let mut rig = Rig::new();
     rig.run(pool_of(3));
     rig
 }
 
-/// All three are able to, two are wanted and there.
+/// A cluster with two master candidates and one regular node that is master capable.
 fn with_a_spare() -> Rig {
     let mut rig = Rig::new();
     rig.run(pool_of(2));
@@ -112,7 +112,7 @@ fn the_pool_is_not_made_smaller_by_accident() {
     for op in [offline(2), drained(2)] {
         assert_eq!(with_a_spare().refusal(op), (FaultCode::WrongState, text.into()));
     }
-    // Nobody is left who could be one: then it is done as it is.
+    // If no other node could be promoted, the change is accepted without the option.
     let mut rig = full();
     rig.run(offline(2));
     assert_eq!(role(&rig, 2), NodeRole::Offline);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::rig::{Rig, done, node_id, node_name};
 use crate::samples::{modify_node, oob, prove_off, with_helper, with_silence};
 
-/// Both nodes are marked offline.
+/// A cluster in which nodes 2 and 3 are marked offline.
 fn offline() -> Rig {
     let mut rig = with_helper();
     for number in [2, 3] {
@@ -29,7 +29,7 @@ fn says(powered: bool) -> StepResult {
     StepResult::Done(NodeOob::outcome(OobAnswer::Powered(powered)))
 }
 
-/// Goes to the end with these answers of the helper, and the usual ones after them.
+/// Plans all steps. The helper gives `answers` first, and the fixture's default answers after them.
 fn goes(rig: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Result<Value, Fault>) {
     let plan = rig.check(op).expect("not refused");
     let (mut journal, mut answers): (Vec<StepRecord>, _) = (Vec::new(), answers.iter());
@@ -132,7 +132,7 @@ fn a_machine_that_cannot_be_asked_is_said_and_the_others_are_asked() {
 fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     let rig = with_silence();
     let op = prove_off().into();
-    // Many managements refuse to switch off what is off.
+    // Many BMCs fail to power off a machine that is already off.
     let (steps, answer) = goes(&rig, &op, &[fails(), says(true), says(false)]);
     assert_eq!(answer, Ok(json!([[[0, "node2"], [0, null]]])));
     assert_eq!(steps[1], "power-status of node node2 out of band");

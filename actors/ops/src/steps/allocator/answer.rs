@@ -1,11 +1,10 @@
-//! What a program answers that chooses nodes (X155, X158, X162), in Ganeti's words where it is
-//! refused.
+//! Parses the response of an external allocator (iallocator). Errors use Ganeti's wording.
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_placement::FailMode;
 use serde_json::Value;
 
-/// The result in an answer that reports success.
+/// Returns the `result` field of a response that reports success.
 pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     let unreadable = |why: &str| {
         let text = format!("Can't parse iallocator results: {why} (iallocator '{allocator}')");
@@ -20,7 +19,7 @@ pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     let missing = |key: &str| unreadable(&format!("missing key '{key}'"));
     let success = found("success").ok_or_else(|| missing("success"))?;
     let info = found("info").ok_or_else(|| missing("info"))?;
-    // The second is its name in old programs.
+    // Old allocators call this field `nodes`.
     let result = found("result").or_else(|| found("nodes")).ok_or_else(|| missing("result"))?;
     if success != &Value::Bool(true) {
         return Err(refusal(allocator, info.as_str().unwrap_or(&info.to_string())));
@@ -28,7 +27,7 @@ pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     Ok(result.clone())
 }
 
-/// The names of as many nodes as were asked for.
+/// Returns the selected node names, and checks that there are `n_nodes` of them.
 pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<String>, Fault> {
     let result = result(allocator, answer)?;
     let name = |node: &Value| node.as_str().map(str::to_owned);
@@ -54,7 +53,7 @@ pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<
     }
 }
 
-/// It has found no place.
+/// The error for an allocator that found no suitable nodes.
 pub(super) fn refusal(allocator: &str, info: &str) -> Fault {
     let named = FailMode::ALL.iter().filter(|reason| info.contains(&format!("{reason}:")));
     let meanings: String =

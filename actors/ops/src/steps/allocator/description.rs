@@ -1,4 +1,4 @@
-//! The cluster as the built-in allocator sees it, in the terms of `gantry-placement`.
+//! Converts the cluster state into the input of the built-in allocator, `gantry-placement`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use gantry_placement::index::{GroupIdx, NodeIdx};
 
 use super::takes_instances;
 
-/// The cluster as the allocator sees it, with this policy. Nodes that did not answer take no part.
+/// Describes the cluster under `policy`. Nodes that did not respond are treated as offline.
 pub(super) fn describe<'a>(
     cluster: &Cluster,
     state: &ClusterState,
@@ -59,7 +59,7 @@ pub(super) fn describe<'a>(
     let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::of);
     let instance = |instance: &&Arc<Instance>| {
         let Instance { name, beparams, disks, disk_template, tags, .. } = instance.as_ref();
-        // The firmware's disk is smaller than any policy allows, and too small to matter.
+        // Firmware disks are smaller than any policy allows, and too small to matter.
         let sizes = disks
             .iter()
             .filter(|it| !it.is_firmware())
@@ -89,7 +89,7 @@ pub(super) fn describe<'a>(
     }
 }
 
-/// Whether it is to run.
+/// Whether the instance's admin state is up.
 pub(super) fn is_up(instance: &Instance) -> bool {
     instance.admin_state == AdminState::Up
 }
@@ -124,8 +124,8 @@ fn described_node(
         own_memory_mib: whole(info.memory_node.0),
         free_memory_mib: whole(memory_free.0),
         n_cpus: f64::from(info.cpus),
-        // The node's own system may use all of them and reserves none: the ratio of the policy is
-        // for instances.
+        // No CPUs are reserved for the node's own system, which may use all of them. The policy's
+        // vCPU ratio applies only to instances.
         n_own_cpus: 0,
         is_offline: false,
         n_spindles: 1,
@@ -134,7 +134,7 @@ fn described_node(
     }
 }
 
-/// An instance that is to run, on no node yet.
+/// Describes a running instance that is not placed on a node yet.
 pub(super) fn new_instance(
     cluster: &Cluster,
     name: &InstanceName,
@@ -168,14 +168,14 @@ pub(super) fn new_instance(
     }
 }
 
-/// Where disks are, as far as that matters for a place.
+/// Converts a disk template to its equivalent for placement.
 fn template(template: DiskTemplate) -> described::DiskTemplate {
     let known = described::DiskTemplate::of_name(template.in_ganeti());
     known.expect("the placement tools know all templates of Ganeti")
 }
 
-/// How much there may be on a node. Whether the instance itself is allowed is checked later, as it
-/// is for one whose node was named, and said in better words.
+/// Keeps only the ratios of a policy. The instance specs are checked later, with a better error
+/// message, just as for an instance whose node was given explicitly.
 fn ratios(wanted: &InstancePolicy) -> described::Policy {
     let mut policy = described::Policy::default();
     for bounds in &mut policy.bounds {

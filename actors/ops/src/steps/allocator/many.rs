@@ -1,7 +1,7 @@
-//! Choices for several instances at once (rows X156, X159, X160).
+//! Allocation requests for several instances at once.
 //!
-//! The jobs that an allocator proposes are ignored: it only chooses nodes, and cannot make the
-//! cluster do anything else.
+//! Jobs that an allocator proposes are ignored: it only selects nodes, and cannot make the cluster
+//! do anything else.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use super::{BUILT_IN, Choice, Leaving, Wanted, answer, position};
 
 type Named<T> = BTreeMap<String, T>;
 
-/// The nodes for each instance, the primary one first, or why it has none.
+/// The nodes for each instance, primary first, or the reason why it has none.
 pub(crate) struct Places {
     placed: Named<Vec<NodeName>>,
     failed: Named<String>,
@@ -28,7 +28,7 @@ pub(crate) struct Places {
 /// Why an instance has no nodes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotPlaced {
-    /// The allocator has given this reason.
+    /// The allocator gave this reason.
     #[error("{reason}")]
     RefusedByAllocator { reason: String },
     #[error("the allocator found no place")]
@@ -62,7 +62,7 @@ pub(super) fn request(leaving: &Leaving<'_>, description: &Description) -> Resul
 }
 
 impl Choice<'_> {
-    /// The answer to [`Wanted::Many`] or [`Wanted::Away`].
+    /// Runs a request of kind [`Wanted::Many`] or [`Wanted::Away`].
     pub(crate) fn choose_all(&self) -> Result<Places, Fault> {
         let answered = match self.allocator {
             BUILT_IN => {
@@ -92,7 +92,7 @@ impl Choice<'_> {
 
     fn read(&self, result: &Value) -> Result<Answered, serde_json::Error> {
         Ok(match self.wanted {
-            // Of failed instances it only gives the names.
+            // The response has no reasons for failed instances, only their names.
             Wanted::Many(_) => Answered::Many(Vec::deserialize(&result[0])?, Vec::new()),
             _ => {
                 let moved = Vec::deserialize(&result[0])?;

@@ -1,12 +1,11 @@
-//! Who chooses the nodes that nobody has named (rows S36, S48, X150 to X163).
+//! Node selection by an allocator (Ganeti's iallocator), for opcodes that name no nodes.
 //!
-//! [`BUILT_IN`] chooses as Ganeti's `hail` does: both are `gantry-placement`. Any other name is
-//! that of a program of the operator on the master, which is given all of the cluster in a document
-//! and answers with names. A unit finds out which nodes are fit before it asks, and checks
-//! what was chosen as if somebody had named it.
+//! [`BUILT_IN`] uses `gantry-placement` and selects as Ganeti's `hail` does. Any other name refers
+//! to an external program on the master, which reads a JSON description of the cluster and returns
+//! node names. A logical unit determines the candidate nodes first, and checks the selected nodes
+//! as if the user had named them.
 //!
-//! Deliberately absent: running the program (a question to a node), and what is done with the
-//! nodes.
+//! This module only builds the query for an external program; the master's node agent runs it.
 
 mod answer;
 mod description;
@@ -39,23 +38,23 @@ use self::description::{describe, new_instance};
 use crate::last_stage;
 use crate::steps::guest;
 
-/// The allocator that is built in, and the default of a cluster that has set none.
+/// The name of the built-in allocator, which is also the default if the cluster sets none.
 const BUILT_IN: &str = "hail";
 
-/// A ratio that no node reaches: a million for each of its processors or spindles.
+/// A ratio that no node reaches: a million per CPU or spindle.
 const NO_LIMIT: Ratio = Ratio(1_000_000_000);
 
-/// What a parameter of allocators is that was only said.
+/// The value of an allocator parameter that is an enabled flag.
 const ON: &str = "True";
-/// One that was said not to be.
+/// The value of a disabled flag.
 const OFF: &str = "False";
 
-/// Whether it may be given instances.
+/// Whether a node accepts new instances.
 pub(crate) fn takes_instances(node: &Node) -> bool {
     !node.offline && !node.is_closed() && node.vm_capable
 }
 
-/// Those that may be given instances, by their names.
+/// The nodes that accept new instances, sorted by name.
 pub(crate) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
     let mut nodes: Vec<&Arc<Node>> =
         state.nodes.values().filter(|node| takes_instances(node)).collect();
@@ -63,7 +62,7 @@ pub(crate) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
     nodes
 }
 
-/// Those that are in the group of a new instance, and connected to its networks.
+/// The allocable nodes that are in a new instance's group and connected to its networks.
 pub(crate) fn eligible<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
@@ -78,7 +77,7 @@ pub(crate) fn eligible<'a>(
     Ok(nodes)
 }
 
-/// Asks all nodes what an allocator has to know of them.
+/// The queries for the node resources that an allocator needs.
 pub(crate) fn node_queries(
     named: Option<&String>,
     state: &ClusterState,
@@ -87,7 +86,7 @@ pub(crate) fn node_queries(
     Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(told).collect())
 }
 
-/// What a program is told of nodes that get no new instances, and have some.
+/// The queries for nodes that are drained or in maintenance. Only external allocators need them.
 pub(crate) fn also_told(
     allocator: &str,
     state: &ClusterState,
@@ -98,13 +97,13 @@ pub(crate) fn also_told(
     nodes.filter(move |_| is_program).map(|node| (node.uuid, FactQuery::Node))
 }
 
-/// All nodes: which of them is chosen is known later. They are only added and removed under the big
-/// lock, so after a first stage it is certain which there are.
+/// Locks all nodes, because the selection is not known yet. Adding or removing a node needs the big
+/// lock, so the set of nodes is stable after the first lock stage.
 pub(crate) fn all_nodes(state: &ClusterState) -> LockStage {
     last_stage(guest::node_locks(state.nodes.keys().copied()))
 }
 
-/// What remains once nodes are chosen for an instance: the others are free.
+/// The locks to keep once nodes are selected for an instance. All other nodes are released.
 pub(crate) fn locks_of_chosen(
     instance: &InstanceName,
     nodes: impl Iterator<Item = NodeUuid>,
@@ -114,10 +113,10 @@ pub(crate) fn locks_of_chosen(
     own.into_iter().chain(guest::node_locks(nodes)).collect()
 }
 
-/// Ganeti's word for the default allocator of the cluster.
+/// Ganeti's shorthand for the cluster's default allocator.
 const DEFAULT: &str = ".";
 
-/// Refuses an allocator beside nodes that are named, and a name that no program can have.
+/// Rejects an allocator that is given together with nodes, or whose name is invalid.
 pub(crate) fn check_iallocator(
     name: Option<&String>,
     named_nodes: &[&Option<NodeName>],
@@ -129,7 +128,7 @@ pub(crate) fn check_iallocator(
     check_name("iallocator", name.filter(|name| *name != DEFAULT))
 }
 
-/// Refuses a name that no program can have.
+/// Rejects a name that is not a valid program name.
 pub(crate) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault> {
     match name.filter(|name| !is_program_name(name)) {
         Some(name) => {
@@ -140,7 +139,7 @@ pub(crate) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault
     }
 }
 
-/// The allocator that an opcode names, or the cluster's.
+/// The allocator that an opcode names, or else the cluster's default.
 pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> &'a str {
     let named = named.filter(|name| *name != DEFAULT);
     match named.unwrap_or(&cluster.settings.default_iallocator).as_str() {
@@ -149,8 +148,8 @@ pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> 
     }
 }
 
-/// What a program is asked, if one is to choose: only then is it found out what there is to choose
-/// from. Where something is wrong with that it is asked nothing, and whoever decides says why.
+/// The query that runs an external allocator. `build_request` is only called if the allocator is
+/// external. If it fails there is no query, and the opcode's check reports the error.
 pub(crate) fn question<'a>(
     named: Option<&String>,
     state: &ClusterState,
@@ -162,15 +161,15 @@ pub(crate) fn question<'a>(
     choice.and_then(|choice| choice.question()).into_iter().collect()
 }
 
-/// What nodes are wanted for.
+/// What the allocator selects nodes for.
 pub(crate) enum Wanted<'a> {
     /// A new instance.
     New(&'a InstanceCreate),
-    /// An instance that is to leave a node: its secondary one if it has one, or else its primary.
+    /// An instance that leaves its secondary node, or its primary node if it has no secondary.
     Other(&'a Instance),
     /// Several new instances.
     Many(&'a [InstanceCreate]),
-    /// Instances that leave their primary nodes.
+    /// Instances that are evacuated from their nodes or their group.
     Away(Leaving<'a>),
 }
 
@@ -179,7 +178,7 @@ pub(crate) struct Leaving<'a> {
     pub(crate) instances: Vec<&'a Instance>,
     /// Which of their nodes they leave, if they stay in their group.
     pub(crate) mode: EvacuationMode,
-    /// Where they may go; `None` is other nodes of their own group.
+    /// The target groups. With `None`, the instances stay in their group.
     pub(crate) groups: Option<Vec<GroupUuid>>,
     /// Whether the ratios of the policy may be exceeded.
     pub(crate) ignore_ratios: bool,
@@ -189,22 +188,22 @@ fn n_nodes(op: &InstanceCreate) -> usize {
     if op.disk_template.is_mirrored() { 2 } else { 1 }
 }
 
-/// A choice that is to be made.
+/// A request to an allocator.
 pub(crate) struct Choice<'a> {
     pub(crate) allocator: &'a str,
     pub(crate) state: &'a ClusterState,
     pub(crate) cluster: &'a Cluster,
-    /// With the resources of all nodes that take instances.
+    /// Includes the resources of all allocable nodes.
     pub(crate) facts: &'a Facts,
     pub(crate) wanted: Wanted<'a>,
-    /// Names of the nodes that are fit for it; at least one.
+    /// The names of the nodes that may be selected; at least one.
     pub(crate) fit: Vec<String>,
 }
 
 impl Choice<'_> {
-    /// The policy that this choice has to keep. One that is to be ignored is shown without limits,
-    /// because allocators know no other way. So it is for an instance that exists: a ratio must not
-    /// keep it from leaving a dead node.
+    /// The policy that the allocator must respect. An ignored policy is replaced by one without
+    /// limits, because the protocol cannot express that otherwise. A relocation always ignores the
+    /// policy: a ratio must not keep an instance from leaving a dead node.
     fn policy(&self, group: Option<&NodeGroup>) -> InstancePolicy {
         let applies = match &self.wanted {
             Wanted::New(op) => !op.ignore_ipolicy,
@@ -228,7 +227,7 @@ impl Choice<'_> {
         Some(self.state.find_group(op.group_name.as_ref()?).ok()?.name.to_string())
     }
 
-    /// The fit nodes to which one of several new instances may go.
+    /// The candidate nodes for one of several new instances.
     fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
         let fit: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
         let nodes = eligible(op, self.state).unwrap_or_default();
@@ -236,8 +235,8 @@ impl Choice<'_> {
         names.filter(|name| fit.contains(name)).map(str::to_owned).collect()
     }
 
-    /// The groups with only one usable node. Nothing can take its instances over, so there is no
-    /// point in checking whether something could.
+    /// The groups with only one allocable node. No other node could take over its instances, so
+    /// N+1 checks are pointless there.
     fn lone_groups(&self) -> Vec<GroupIdx> {
         let mut sizes = BTreeMap::<GroupUuid, usize>::new();
         takers(self.state).iter().for_each(|node| *sizes.entry(node.group).or_default() += 1);
@@ -246,12 +245,12 @@ impl Choice<'_> {
         groups.filter(|(_, group)| is_lone(group)).map(|(at, _)| GroupIdx::of(at)).collect()
     }
 
-    /// The document that a program is given.
+    /// The JSON input for an external allocator.
     pub(crate) fn input(&self) -> String {
         request::document(self).to_string()
     }
 
-    /// The allocator's answer as it is, whatever it says.
+    /// The allocator's raw response, even if it reports a failure.
     pub(crate) fn output(&self) -> Result<String, Fault> {
         match self.allocator {
             BUILT_IN => Ok(serde_json::json!(self.run_here()?).to_string()),
@@ -259,7 +258,7 @@ impl Choice<'_> {
         }
     }
 
-    /// The question to the program.
+    /// The query that runs the external allocator on the master.
     fn question(&self) -> Option<(NodeUuid, FactQuery)> {
         let query = FactQuery::Allocator {
             program: self.allocator.to_owned(),
@@ -269,7 +268,7 @@ impl Choice<'_> {
         Some((self.state.master?, query))
     }
 
-    /// The nodes, the primary one first.
+    /// Returns the selected nodes, primary first.
     pub(crate) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
         let n_wanted = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
         let chosen = match self.allocator {
@@ -290,7 +289,7 @@ impl Choice<'_> {
         })
     }
 
-    /// What was chosen, in Ganeti's words, with the prefix that its lines of this kind have.
+    /// The job log line that reports the selection, in Ganeti's wording.
     pub(crate) fn says(&self, instance: &InstanceName, chosen: &[NodeName]) -> String {
         let nodes: Vec<&str> = chosen.iter().map(NodeName::as_str).collect();
         format!(
@@ -370,7 +369,7 @@ impl Choice<'_> {
                 let described = description.instance(idx);
                 let primary = described.primary;
                 let from = described.secondary.unwrap_or(described.primary);
-                // There is no other way to say that they are not fit.
+                // A relocation request can exclude nodes only by marking them offline.
                 for (at, node) in description.nodes.iter_mut().enumerate() {
                     let is_own = [primary, from].contains(&NodeIdx::of(at));
                     node.is_offline |= !is_own && !self.fit.contains(&node.name);
@@ -381,7 +380,7 @@ impl Choice<'_> {
     }
 }
 
-/// The instances of a description are sorted by name.
+/// Finds an instance in a description, whose instances are sorted by name.
 fn position(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
     let name = instance.name.as_str();
     let found = description.instances.binary_search_by(|one| one.name.as_str().cmp(name));
@@ -390,7 +389,7 @@ fn position(description: &Description, instance: &Instance) -> Result<InstanceId
     })
 }
 
-/// Parameters as a program gets them.
+/// The cluster's allocator parameters as command-line options.
 fn program_options(cluster: &Cluster) -> Vec<String> {
     let set = cluster.settings.default_iallocator_params.iter();
     let option = |(name, value): (&String, &String)| match value.as_str() {
@@ -401,7 +400,7 @@ fn program_options(cluster: &Cluster) -> Vec<String> {
     set.filter_map(option).collect()
 }
 
-/// How the built-in one chooses, as the cluster's parameters say if they are meant for it.
+/// The built-in allocator's options. The cluster's parameters apply only if it is the default.
 fn options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, Fault> {
     let mut options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
     let is_default = allocator(None, cluster) == BUILT_IN;
@@ -411,7 +410,7 @@ fn options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, 
         match name.as_str() {
             "no-capacity-checks" => options.capacity_checks &= !is_on,
             "ignore-soft-errors" => options.ignore_soft_errors = is_on,
-            // Nothing says yet what instances use.
+            // There is no dynamic utilization data yet.
             "ignore-dynu" => {}
             _ => {
                 let text = format!(

@@ -1,6 +1,6 @@
-//! The document that a program is given which chooses nodes (rows X151 to X155, X158, X163).
+//! Builds the JSON input of an external allocator (Ganeti's iallocator protocol).
 //!
-//! It has every key of Ganeti's, so that programs written for it work unchanged.
+//! It has every key that Ganeti sends, so that existing allocators work unchanged.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use super::{Choice, Leaving, Wanted, n_nodes, takes_instances};
 /// The version of the protocol.
 const VERSION: u32 = 2;
 
-/// All that is known of the cluster, and what is wanted.
+/// Builds the whole input: the cluster description and the request.
 pub(super) fn document(choice: &Choice<'_>) -> Value {
     let Choice { cluster, state, .. } = choice;
     let groups = state.groups.values().map(|group| {
@@ -50,11 +50,12 @@ pub(super) fn document(choice: &Choice<'_>) -> Value {
     })
 }
 
-/// What instances may use of each node's memory.
+/// Describes nodes, including the memory that is committed to their instances.
 struct Promised<'a> {
     choice: &'a Choice<'a>,
-    /// Those that are to run.
+    /// The memory committed to instances whose admin state is up.
     up: Promises,
+    /// The total `maxmem` of each node's primary instances.
     all_mib: BTreeMap<NodeUuid, u64>,
 }
 
@@ -71,7 +72,7 @@ impl<'a> Promised<'a> {
 
     fn node(&self, node: &Node) -> Value {
         let Choice { cluster, facts, state, .. } = self.choice;
-        // There is no other way to say that an instance cannot go there.
+        // A relocation request can exclude a node only by marking it offline.
         let is_out = match self.choice.wanted {
             Wanted::New(_) | Wanted::Many(_) | Wanted::Away(_) => false,
             Wanted::Other(instance) => {
@@ -86,7 +87,7 @@ impl<'a> Promised<'a> {
             "tags": node.tags,
             "primary_ip": node.host(),
             "secondary_ip": secondary_ip.as_deref().unwrap_or(node.host()),
-            // One that runs instances and has not said what it has would be taken for empty.
+            // A vm_capable node that has not reported its resources would look empty.
             "offline": node.offline || (node.vm_capable && info.is_none()),
             "drained": node.is_closed(),
             "master_candidate": node.master_candidate,

@@ -1,4 +1,4 @@
-//! What the allocator's rules say about the present placement, for `verify` (rows V24, V41).
+//! Checks the current placement against the allocator's rules, for cluster verification.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use gantry_placement::redundancy::can_lose;
 
 use super::description::describe;
 
-/// What speaks against the instances on one node.
+/// The placement problems of the instances on one node.
 pub(crate) struct Risk {
-    /// If it failed, they would not all find room elsewhere in its group.
+    /// Whether its instances would not all fit elsewhere in the group if the node failed (N+1).
     pub(crate) is_indispensable: bool,
-    /// Exclusion tags that several of them have.
+    /// Exclusion tags that several of its instances share.
     pub(crate) shared_tags: Vec<String>,
 }
 
-/// By the names of the nodes that `wanted` selects. As for the allocator, N+1 means nothing in a
-/// group with one usable node.
+/// Returns the risks by node name, for the groups that `is_selected` accepts. As in the allocator,
+/// N+1 is not checked in a group with only one allocable node.
 pub(crate) fn risks<'a>(
     cluster: &Cluster,
     state: &ClusterState,

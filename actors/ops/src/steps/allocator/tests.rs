@@ -1,5 +1,7 @@
-//! What programs are told. That Ganeti's own `hail` reads it and chooses the same was tried with
-//! it; here `gantry-placement` reads it, which reads what that does.
+//! Tests of the input for external allocators.
+//!
+//! They parse it with `gantry-placement`, which accepts the same input as Ganeti's `hail`. That
+//! `hail` itself reads it and selects the same nodes was checked by hand.
 
 use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::opcodes::OpCode;
@@ -12,7 +14,7 @@ use super::*;
 use crate::rig::{Rig, node_id};
 use crate::samples::{create, create_mirrored, failover, somewhere};
 
-/// Node 3 has the most left, node 1 the least; `web1` is on node 2.
+/// Node 3 has the most free memory and node 1 the least; `web1` is on node 2.
 fn uneven() -> Rig {
     let mut rig = Rig::with_running();
     for (number, free) in [(1, 2000), (2, 4000), (3, 5000)] {
@@ -27,7 +29,7 @@ fn second(op: InstanceCreate) -> InstanceCreate {
     InstanceCreate { instance_name, iallocator: Some("ours".into()), ..somewhere(op) }
 }
 
-/// What the program is given for an opcode.
+/// The input that the external allocator gets for an opcode.
 fn request(rig: &Rig, op: impl Into<OpCode>) -> String {
     let facts = rig.facts(&op.into()).expect("they can be named");
     let of_program = |(_, query, _): (NodeUuid, FactQuery, Fact)| match query {

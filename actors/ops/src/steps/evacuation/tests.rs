@@ -1,4 +1,4 @@
-//! Which jobs evacuations and batches submit.
+//! Tests of the jobs that evacuations and batch creations submit.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::opcodes::OpCode;

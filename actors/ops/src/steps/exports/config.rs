@@ -1,7 +1,7 @@
-//! An instance as the `config.ini` of an export, and back (X204, S77).
+//! Converts an instance to the `config.ini` of an export, and back.
 //!
-//! Ganeti refuses parameters that it does not know. So hypervisor parameters that nobody has
-//! changed, which include all new ones of Gantry, are in a section that Ganeti ignores.
+//! Ganeti rejects parameters that it does not know. Hypervisor parameters that are at their
+//! defaults, as those new in Gantry usually are, therefore go into a section that Ganeti ignores.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::DiskKind;
@@ -32,7 +32,7 @@ fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
-/// As the fields of these names in `OP_BACKUP_EXPORT` say.
+/// What to export. The fields mean the same as in `OP_BACKUP_EXPORT`.
 #[derive(Clone, Copy)]
 pub(crate) struct Contents {
     pub(crate) raw: bool,
@@ -101,7 +101,7 @@ fn add_devices(
             ("mac", nic.mac.clone()),
             ("ip", or_none(nic.ip)),
             ("name", or_none(nic.name.as_ref())),
-            // Another cluster does not know its UUID.
+            // By name, because another cluster does not know the UUID.
             ("network", or_none(network.map(|network| &network.name))),
             ("mode", params.mode.to_string()),
             ("link", params.link),
@@ -126,13 +126,13 @@ fn add_devices(
     Ok(())
 }
 
-/// What an export adds to an import.
+/// An import opcode that was completed with the values of an export.
 pub(crate) struct Filled {
-    /// With `os_type` only if its scripts restore the disks.
+    /// `os_type` is only set if the OS is an image or its scripts restore the disks.
     pub(crate) op: InstanceCreate,
     pub(crate) os: String,
     pub(crate) old_name: String,
-    /// For each disk of `op`: the file that it gets, if any.
+    /// For each disk of `op`: the dump file to restore, if any.
     pub(crate) dumps: Vec<Option<String>>,
     pub(crate) warnings: Vec<String>,
 }
@@ -143,7 +143,7 @@ fn invalid(key: &str, value: &str) -> Fault {
     wrong_input(format!("config.ini of the export: {key} {problem}"))
 }
 
-/// A value of the section `instance`, as an opcode would have it in a string.
+/// Parses a value of the `instance` section like a string field of an opcode.
 pub(super) fn read<T: DeserializeOwned>(
     config: &ExportConfig,
     key: &str,
@@ -152,7 +152,7 @@ pub(super) fn read<T: DeserializeOwned>(
     config.get(INSTANCE, key).map(read).transpose()
 }
 
-/// The opcode's own values win.
+/// Completes an import opcode with the values of an export. Values in the opcode take precedence.
 pub(crate) fn fill(
     given: &InstanceCreate,
     found: &FoundExport,
@@ -195,7 +195,7 @@ pub(crate) fn fill(
     if !found.is_signed {
         super::untrusted::check_routes(given, &op.nics, cluster)?;
     }
-    // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
+    // The metadata NIC exposes the cluster's private defaults, so untrusted exports cannot add it.
     let is_trusted = op.instance_communication || found.is_signed;
     let is_trusted = is_trusted || given.nics.iter().any(NicRequest::is_for_communication);
     if !is_trusted && op.nics.iter().any(NicRequest::is_for_communication) {
@@ -235,7 +235,7 @@ fn fill_hypervisor(
             };
             let is_implied =
                 op.identify_defaults || config.section(UNCHANGED).any(|it| it == (name, text));
-            // Python's word for a parameter without a value.
+            // Ganeti writes Python's `None` for a parameter without a value.
             if text != "None" && !(is_implied && default.to_text() == *text) {
                 own.set(name, text).map_err(|error| {
                     wrong_input(format!("config.ini of the export: {error}; -H overrides it"))
@@ -288,7 +288,7 @@ fn fill_os(
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }
 
-/// The exported interfaces, with the values that the opcode names changed.
+/// Adds the exported NICs to `op`. Values that `op` sets for a NIC take precedence.
 fn fill_nics(
     op: &mut InstanceCreate,
     config: &ExportConfig,
@@ -306,7 +306,7 @@ fn fill_nics(
         let name = read(config, &key("name"))?;
         let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
-        // Nothing depends on that address, and another cluster has given out the same ones.
+        // Nothing depends on this NIC's address, and the target cluster uses the same range.
         if nic.network.is_some() && nic.is_for_communication() {
             let own = cluster.settings.communication_network.clone();
             nic.network = own.map(|name| OrNone(Some(name))).or(nic.network);
@@ -318,7 +318,7 @@ fn fill_nics(
             let mode = read(config, &key("mode"))?;
             nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
             nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
-            // No VLAN is a value too, where the cluster's default has one.
+            // An empty VLAN must be kept if the cluster's default is not empty.
             let vlan: String = read(config, &key("vlan"))?.unwrap_or_default();
             nic.vlan = Some(vlan).filter(|vlan| (all && !vlan.is_empty()) || *vlan != usual.vlan);
         }
@@ -344,7 +344,7 @@ fn changed_nic(mut old: NicRequest, given: NicRequest, is_same_name: bool) -> Ni
         old = NicRequest { mac: old.mac, name: old.name, ..NicRequest::default() };
     }
     NicRequest {
-        // As in Ganeti, `auto` gives an instance that returns under its name its address back.
+        // As in Ganeti, `auto` keeps the exported MAC address if the instance keeps its name.
         mac: given.mac.filter(|mac| mac != "auto" || !is_same_name).or(old.mac),
         ip: given.ip.or(old.ip),
         name: given.name.or(old.name),
@@ -397,7 +397,8 @@ enum DumpError {
     DiskTooSmall { size: MiB, needed: MiB },
 }
 
-/// The dump is complete, and fits. Only a script knows whether a dump of files does.
+/// Checks that a dump is complete and fits the disk. For a file-level dump, only the OS script
+/// knows whether it fits.
 fn check_dump(
     old: &Exported,
     new: &DiskRequest,
@@ -419,7 +420,7 @@ fn check_dump(
     }
 }
 
-/// Disks that are given get the dumps in order; those of the firmware are found by their names.
+/// Assigns the dumps to the disks of `op` in order. Firmware disks are matched by name.
 fn fill_disks(
     op: &mut InstanceCreate,
     found: &FoundExport,
@@ -453,7 +454,7 @@ fn fill_disks(
         checked.map_err(|why| wrong_input(format!("disk {index}: {why}")))?;
         dumps.push(old.map(|old| old.file));
     }
-    // A move removes the original afterwards.
+    // A cross-cluster move removes the original afterwards, so it must not drop data.
     let holds_data = op.disk_template.rules().kind != DiskKind::Record;
     let loses_data = !exported.is_empty() || (!holds_data && !dumps.is_empty());
     if loses_data && op.mode == CreateMode::RemoteImport {

@@ -1,4 +1,4 @@
-//! What exports and imports share: the `config.ini`, its checks, and compression.
+//! Code shared by exports and imports: the `config.ini`, its checks, and compression.
 
 pub(crate) mod config;
 pub(crate) mod untrusted;
@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use crate::steps::guest;
 use crate::wrong_input;
 
-/// The level of deflate that Ganeti's tool of this name uses.
+/// The deflate level that Ganeti's compression tool of this name uses.
 pub(crate) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
     let allowed = &guest::cluster(state)?.settings.compression_tools;
     let problem = match tool.as_str() {

@@ -1,7 +1,8 @@
-//! What an export, an OVF package or an unsigned backup may say about its instance.
+//! Restricts the settings that an export, an OVF package or an unsigned backup may contain.
 //!
-//! Anybody may have written it, so it only describes the guest. What reaches the node, such as a
-//! path, a program or an argument of QEMU, must be the cluster's default or come from the operator.
+//! Anyone may have written such a source, so it may only describe the guest. A value that affects
+//! the node, such as a path, a program or a QEMU argument, must be the cluster's default or come
+//! from the operator.
 
 use gantry_model::config::exports::section::{HYPERVISOR, OS, UNCHANGED};
 use gantry_model::config::exports::{ExportConfig, FoundExport};
@@ -15,8 +16,8 @@ use super::config::read;
 use crate::steps::os_parameters::OS_IMAGE;
 use crate::wrong_input;
 
-/// They only reach the guest if their value is one word. A new parameter is untrusted until it is
-/// listed.
+/// Hypervisor parameters that affect only the guest, provided that the value is a single word. A
+/// new parameter is untrusted until it is listed here.
 #[rustfmt::skip]
 const GUEST_WORDS: &[&str] = &[
     "acpi", "blockdev_prefix", "boot_order", "cdrom_disk_type", "cpu_cores", "cpu_sockets",
@@ -30,10 +31,11 @@ const GUEST_WORDS: &[&str] = &[
     "vif_type", "viridian", "virtio_net_queues", "vnet_hdr",
 ];
 
-/// They only reach the guest, whatever their value is.
+/// Hypervisor parameters that affect only the guest, whatever their value is.
 const GUEST_TEXTS: &[&str] = &["cpu_type", "kernel_args", "migration_caps", "root_path"];
 
-/// Without a value they name nothing on the node, and turn no protection off.
+/// Hypervisor parameters whose empty value refers to nothing on the node and disables no
+/// protection.
 const HARMLESS_IF_EMPTY: &[&str] = &[
     "cdrom2_image_path",
     "cdrom_image_path",
@@ -44,11 +46,11 @@ const HARMLESS_IF_EMPTY: &[&str] = &[
     "usb_devices",
 ];
 
-/// Ganeti writes all parameters into an export. These values mean that nobody has chosen one.
+/// Ganeti exports all parameters, including these defaults, which the user did not choose.
 const GANETI_DEFAULTS: &[(&str, &str)] =
     &[("kvm_path", "/usr/bin/kvm"), ("security_model", "none"), ("use_chroot", "False")];
 
-/// No path, URL, list of options or shell code.
+/// Whether the text is a single word, and so not a path, a URL, an option list or shell code.
 fn is_word(text: &str) -> bool {
     !text.starts_with(['-', '.'])
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._+-".contains(letter))
@@ -58,24 +60,25 @@ fn is_word_list(text: &str) -> bool {
     text.split(',').all(is_word)
 }
 
-/// The value of [`FoundExport::harmless_private`].
+/// Computes [`FoundExport::harmless_private`]: the private parameters whose values are plain words.
 pub fn harmless_private(config: &ExportConfig) -> Vec<String> {
     let is_harmless = |name: &&str| config.private.reveal(name).is_some_and(is_word_list);
     config.private.names().filter(is_harmless).map(str::to_owned).collect()
 }
 
 fn stays_in_guest(name: &str, value: &str) -> bool {
-    // With these, the guest sends commands to a device of the node.
+    // A passthrough disk lets the guest send commands to a device of the node.
     let is_passthrough = DiskType::from_word(value).is_some_and(DiskType::is_passthrough);
     GUEST_TEXTS.contains(&name)
         || (GUEST_WORDS.contains(&name) && is_word(value) && !is_passthrough)
         || (HARMLESS_IF_EMPTY.contains(&name) && value.is_empty())
 }
 
-/// The description without the values that the cluster decides. `os` is the instance's.
+/// Returns the export's configuration without the values that only the cluster may set. `os` is the
+/// instance's OS.
 ///
 /// # Errors
-/// If somebody has chosen values that reach the node, and `op` does not replace or repeat them.
+/// `WrongInput` if the export customizes values that affect the node, and `op` does not set them.
 pub(super) fn confine(
     found: &FoundExport,
     op: &InstanceCreate,
@@ -105,7 +108,8 @@ pub(super) fn confine(
     )))
 }
 
-/// The node sends its own packets for a routed address to the guest.
+/// Rejects a routed address that the operator did not give: the node would send its own packets for
+/// that address to the guest.
 pub(super) fn check_routes(
     given: &InstanceCreate,
     nics: &[NicRequest],
@@ -128,7 +132,7 @@ pub(super) fn check_routes(
     Ok(())
 }
 
-/// Returns the values that need the operator, as `name=value`.
+/// Removes untrusted values. Returns those that the operator must confirm, as `name=value`.
 fn confine_hypervisor(
     config: &mut ExportConfig,
     op: &InstanceCreate,
@@ -141,7 +145,7 @@ fn confine_hypervisor(
     for section in [UNCHANGED, HYPERVISOR] {
         let Some(values) = config.sections.get_mut(section) else { continue };
         values.retain(|name, value| {
-            // An unknown one is only named in a warning.
+            // An unknown parameter only causes a warning later.
             let Some(spec) = kind.specs().iter().find(|spec| spec.name == name) else {
                 return true;
             };
@@ -164,7 +168,8 @@ fn confine_hypervisor(
     chosen
 }
 
-/// Scripts run as root, and take paths and mirrors from their parameters. Returns options.
+/// Returns the command-line options with the OS parameters that the operator must confirm. OS
+/// scripts run as root, and take paths and mirrors from their parameters.
 fn confine_os(
     config: &mut ExportConfig,
     harmless_private: &[String],
@@ -172,7 +177,7 @@ fn confine_os(
     cluster: &Cluster,
     os: &str,
 ) -> Vec<String> {
-    // A reinstallation would copy that file of the node into the guest.
+    // A reinstall would copy this file from the node into the guest.
     if let Some(values) = config.sections.get_mut(OS) {
         values.remove(OS_IMAGE);
     }
@@ -204,7 +209,7 @@ fn confine_os(
         .collect()
 }
 
-/// The operator may paste it into a shell, inside a list of parameters.
+/// Quotes a value so that the operator can paste it into a shell, inside a parameter list.
 fn quoted(text: &str) -> String {
     let visible = text.replace(char::is_control, "?").replace(',', "\\,");
     shlex::try_quote(&visible).map(String::from).unwrap_or_default()

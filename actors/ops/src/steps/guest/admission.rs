@@ -1,4 +1,4 @@
-//! Whether a node can start a guest. It does not choose the node.
+//! Checks whether a given node can start a guest.
 
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
@@ -11,7 +11,7 @@ use gantry_model::units::MiB;
 use crate::need;
 use crate::steps::{disk_damage, firmware};
 
-/// The node has all the memory of the guest; returns what is left then.
+/// Checks that the node has the guest's full memory free, and returns how much would remain.
 pub(crate) fn has_memory(
     state: &ClusterState,
     facts: &Facts,
@@ -21,7 +21,7 @@ pub(crate) fn has_memory(
     Ok(MiB(free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
 }
 
-/// What the node has for the guest, if that is at least `least`.
+/// Returns the memory that the node has free for the guest, or fails if it is below `min_memory`.
 fn free_memory(
     state: &ClusterState,
     facts: &Facts,
@@ -31,7 +31,7 @@ fn free_memory(
 ) -> Result<MiB, Fault> {
     let info = need(facts, node, &Question::node())?;
     let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
-    // The directory may also be a tmpfs, so either kind of memory will do.
+    // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
         HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
         _ => free,
@@ -47,8 +47,8 @@ fn free_memory(
     Err(Fault::new(FaultCode::InsufficientResources, text))
 }
 
-/// The node can run the guest with at least `least` memory. Returns the guest's balloon: the free
-/// memory, if that is less than the guest could use (row S58).
+/// Checks that the node can run the guest with at least `min_memory`. Returns the balloon size: the
+/// free memory, if that is less than the guest's maximum.
 pub(crate) fn can_run(
     state: &ClusterState,
     facts: &Facts,
@@ -62,7 +62,7 @@ pub(crate) fn can_run(
     fits_on_node(state, facts, node, spec, least)
 }
 
-/// Like [`can_run`], but whatever is on its disks.
+/// Like [`can_run`], but does not check the disks for damage.
 pub(crate) fn fits_on_node(
     state: &ClusterState,
     facts: &Facts,

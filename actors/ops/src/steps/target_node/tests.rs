@@ -1,4 +1,4 @@
-//! Instances that leave their node for one that nobody has named.
+//! Tests of target node selection.
 
 use gantry_model::config::DiskTemplate;
 use gantry_model::jobs::locks::LockName;
@@ -12,7 +12,7 @@ use super::*;
 use crate::rig::{Rig, all_steps, node_id};
 use crate::samples::{create, failover, migrate, startup, with_mirrored};
 
-/// `web1` runs on node 2, with disks that every node sees. Node 3 has more left than node 1.
+/// `web1` runs on node 2 with shared disks. Node 3 has more free memory than node 1.
 fn shared() -> Rig {
     let mut rig = Rig::new();
     for (number, free) in [(1, 3000), (2, 3000), (3, 4000)] {

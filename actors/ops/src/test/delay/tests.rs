@@ -87,7 +87,7 @@ fn once_is_not_numbered() {
     assert!(steps[0].says.is_some(), "the first node says it");
 }
 
-/// The rig with a master, and a delay that can be cut short.
+/// A cluster with a master, and an interruptible delay.
 fn interruptible() -> (Rig, OpCode) {
     let mut rig = Rig::new();
     rig.state.master = Some(node_id(1));

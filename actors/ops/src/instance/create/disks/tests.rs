@@ -132,7 +132,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
         let mut record = done(*step);
         if let Act::Call { call, .. } = &record.step.act {
             match call.as_ref() {
-                // Only the first disk.
+                // Only the first disk reads as zeros.
                 NodeCall::DiskCreate(create) if create.disk.index == 0 => {
                     record.result = Some(StepResult::Done(DiskCreate::outcome(Allocation {
                         size: MiB(1),

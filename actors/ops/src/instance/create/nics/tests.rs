@@ -1,4 +1,4 @@
-//! Interfaces and display ports of new instances.
+//! Tests of the NICs and display ports of new instances.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Instances for which no node is named.
+//! Tests of automatic instance placement.
 
 use gantry_model::config::{DiskTemplate, Instance};
 use gantry_model::deltas::ConfigDelta;
@@ -11,7 +11,7 @@ use super::*;
 use crate::rig::{Rig, all_steps, instance, node_id, node_name};
 use crate::samples::{create, create_mirrored, somewhere};
 
-/// A rig in which node 2 has less memory than the others, and node 3 the most.
+/// Returns a cluster in which node 2 has the least free memory and node 3 the most.
 fn uneven() -> Rig {
     let mut rig = Rig::new();
     for (number, free) in [(1, 3000), (2, 2500), (3, 4000)] {
@@ -44,7 +44,7 @@ fn what_other_instances_may_use_counts_also_when_they_do_not() {
     assert_ne!(placed.primary, rig.instance().primary);
 }
 
-/// One of several stopped instances on node 1, with one virtual processor.
+/// Returns a stopped diskless instance on node 1 with one vCPU.
 fn diskless(number: u32) -> Instance {
     Instance {
         uuid: InstanceUuid(uuid::Uuid::from_u128(0x70_00 + u128::from(number))),
@@ -123,7 +123,7 @@ fn answer(nodes: &str) -> Fact {
     Fact::Allocator { answer: format!(r#"{{"success": true, "info": "", "result": {nodes}}}"#) }
 }
 
-/// What a program was asked.
+/// Returns the query that runs the external allocator, and the node that receives it.
 fn asked(rig: &Rig, op: InstanceCreate) -> (NodeUuid, FactQuery) {
     let facts = rig.facts(&op.into()).expect("they can be named");
     let is_program = |query: &FactQuery| matches!(query, FactQuery::Allocator { .. });

@@ -10,7 +10,7 @@ use gantry_model::units::MiB;
 use crate::rig::{Rig, all_steps, instance, node_id};
 use crate::samples::{grow, reboot, startup, with_mirrored};
 
-/// Disk 1 of `web1`, which has 1024 MiB where it is not mirrored.
+/// Returns disk 1 of `web1`, which has 1024 MiB unless it is mirrored.
 fn disk(rig: &Rig) -> &Disk {
     &rig.instance().disks[1]
 }
@@ -58,7 +58,7 @@ fn only_a_running_guest_is_told() {
     assert_eq!(last(&Rig::with_instance()), "record that disk 1 has grown");
 }
 
-/// Otherwise the same command would add the amount once more.
+/// Otherwise, repeating the command would add the amount again.
 #[test]
 fn once_the_disk_has_grown_the_job_does_not_fail() {
     let may_fail: Vec<bool> =
@@ -84,7 +84,7 @@ fn both_replicas_grow_before_the_guest_is_told_and_are_waited_for_unless_told_no
     assert_eq!(at_once, expected[..5]);
 }
 
-/// The configuration may say more than what is on disk, never less.
+/// Asserts that no disk is larger than its configured size.
 fn assert_recorded(rig: &Rig, after: &str) {
     for ((_, uuid), size) in &rig.nodes.sizes {
         let mut disks = rig.instance().disks.iter();
@@ -148,7 +148,7 @@ fn a_disk_never_shrinks() {
     let mut rig = Rig::with_instance();
     let text = "disk 1 is 1024 MiB and cannot shrink to 1023 MiB";
     assert_eq!(rig.refusal(to(1023)), (FaultCode::WrongInput, text.into()));
-    // Larger on disk than on record.
+    // The real size exceeds the configured size.
     rig.nodes.sizes.insert((node_id(2), disk(&rig).uuid), MiB(1100));
     assert!(rig.refusal(to(1050)).1.starts_with("disk 1 is 1100 MiB"));
 }
@@ -197,7 +197,7 @@ fn every_node_with_a_replica_needs_free_space_for_what_is_added() {
     rig.storage_free = MiB(1023);
     let text = "not enough free space on node node2 for disk 1: needed 1024 MiB, free 1023 MiB";
     assert_eq!(rig.refusal(grow()), (FaultCode::InsufficientResources, text.into()));
-    // Its replica has grown already, the other one has not.
+    // The replica on node 2 has already grown, but the one on node 3 has not.
     let uuid = disk(&rig).uuid;
     let size = MiB(disk(&rig).size.0 + 1024);
     rig.nodes.sizes.insert((node_id(2), uuid), size);
@@ -208,7 +208,7 @@ fn every_node_with_a_replica_needs_free_space_for_what_is_added() {
 #[test]
 fn the_policy_is_asked_about_the_new_size_only() {
     let mut rig = Rig::with_instance();
-    // It has no interface, which the policy does not allow either.
+    // The instance has no NIC, which also violates the policy.
     rig.change_cluster(|cluster| {
         cluster.policy = InstancePolicy::new(vec![DiskTemplate::File]);
         cluster.policy.bounds[0].max.disk_size = 1500;
@@ -243,7 +243,7 @@ fn what_is_added_is_wiped_before_the_guest_sees_it() {
     assert_eq!(names[2..], expected);
 }
 
-/// A growth of disk 1 from 1024 to 1026 MiB that was interrupted after `n_done` steps.
+/// Starts growing disk 1 from 1024 to 1026 MiB and stops after `n_done` steps.
 fn interrupted(mut rig: Rig, n_done: usize) -> Rig {
     rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     for step in &steps(&rig, to(1026))[..n_done] {

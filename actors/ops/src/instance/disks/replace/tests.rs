@@ -1,4 +1,4 @@
-//! Which replicas are replaced, in which order, and when that is refused.
+//! Tests of OP_INSTANCE_REPLACE_DISKS.
 
 use gantry_model::config::ReplicaTrouble;
 use gantry_model::errors::FaultCode;

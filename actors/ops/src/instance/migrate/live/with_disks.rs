@@ -1,8 +1,8 @@
-//! A guest that moves while it runs, together with its local disks.
+//! Live migration of a guest together with its local disks.
 //!
-//! Each node has disks of its own, so the guest must not execute on the new one before the
-//! configuration names them. It is stopped from the end of the transfer until then, and both sets
-//! of disks are the same.
+//! Each node has its own set of disks, so the guest must not run on the target node before the
+//! configuration refers to the copies. It stays paused from the end of the transfer until then,
+//! which keeps both sets identical.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::disks::{DiskKind, Reach};
@@ -22,19 +22,20 @@ use crate::steps::live_copy::Copies;
 use crate::steps::relocation::{Script, stop_old};
 use crate::wrong_state;
 
-/// Whether the disks of an instance have data that only its node has.
+/// Whether the instance's disks hold data that only its primary node has.
 pub(super) fn is_needed(instance: &Instance) -> bool {
     let rules = instance.disk_template.rules();
     rules.reach == Reach::Node && rules.kind != DiskKind::Record
 }
 
-/// The guest that the new node is asked about. Local disks do not exist there yet.
+/// Returns the spec for asking the target node whether it can run the guest. Local disks are left
+/// out, because they do not exist there yet.
 pub(crate) fn as_asked(instance: &Instance, spec: &GuestSpec) -> GuestSpec {
     let is_local = instance.disk_template.rules().reach == Reach::Node;
     GuestSpec { disks: if is_local { Vec::new() } else { spec.disks.clone() }, ..spec.clone() }
 }
 
-/// What is asked beyond that.
+/// Returns the additional queries that a live move needs.
 pub(crate) fn queries(
     state: &ClusterState,
     instance: &Instance,
@@ -47,7 +48,7 @@ pub(crate) fn queries(
     ])
 }
 
-/// `new` is the instance on the other node, with the copies of its disks.
+/// Plans a live move. `new` is the instance on the target node, with the copies of its disks.
 pub(crate) fn check(
     (state, facts): (&ClusterState, &Facts),
     Copies { old, new }: Copies<'_>,
@@ -70,8 +71,8 @@ pub(crate) fn check(
     Ok(plan)
 }
 
-/// The steps from when the copies exist until the guest has left the originals. `give` changes the
-/// configuration.
+/// Returns the steps from the creation of the copies until the guest has left the original disks.
+/// `assign` is the step that updates the configuration.
 pub(crate) fn steps(
     plan: &Migration,
     new: &Instance,
@@ -96,7 +97,7 @@ pub(crate) fn steps(
     script.add(Step::new(name, arrives.clone()).may_fail());
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
     if has_failed {
-        // The job ends here with the failure, unless it has passed. So the originals stay.
+        // A second failure ends the job here, so the original disks are kept.
         let originals: Vec<_> = instance.disks.iter().map(|it| it.location.to_string()).collect();
         script.say(format!(
             " - WARNING: The instance is on node {} now, with all its data. If its guest does not \
