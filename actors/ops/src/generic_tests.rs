@@ -29,9 +29,9 @@ fn plan_of(sample: &Sample) -> PlanRecord {
 
 #[test]
 fn every_opcode_has_a_sample() {
-    let samples: BTreeSet<&str> = samples::all().iter().map(|s| s.op.op_id()).collect();
+    let samples: BTreeSet<&str> = samples::all().iter().map(|sample| sample.op.op_id()).collect();
     for (op_id, stem) in OpCode::ALL {
-        assert!(samples.contains(op_id), "{op_id} has none: add one to lu/samples.rs ({stem})");
+        assert!(samples.contains(op_id), "{op_id} has none: add one to samples.rs ({stem})");
     }
 }
 
@@ -43,14 +43,14 @@ fn good_arguments_are_accepted() {
 }
 
 #[test]
-fn a_check_asked_twice_decides_the_same() {
+fn checks_are_deterministic() {
     for sample in samples::all() {
         assert_eq!(plan_of(&sample), plan_of(&sample), "{}", sample.name);
     }
 }
 
 #[test]
-fn steps_asked_for_twice_are_the_same() {
+fn steps_are_deterministic() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let (steps, answer) = journal(&sample.op, &plan);
@@ -64,7 +64,7 @@ fn steps_asked_for_twice_are_the_same() {
 
 /// A displayed plan must show exactly what the job would do.
 #[test]
-fn the_steps_of_a_plan_are_those_that_a_job_asks_for_one_by_one() {
+fn planned_steps_match_the_steps_that_a_job_runs() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let mut journal = Vec::new();
@@ -87,7 +87,7 @@ fn succeeded(step: Step) -> StepRecord {
 }
 
 #[test]
-fn a_plan_survives_the_log() {
+fn a_plan_survives_encoding_and_decoding() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let bytes = gantry_wire::encode(&plan).expect("can be encoded");
@@ -102,7 +102,7 @@ fn a_plan_survives_the_log() {
 }
 
 #[test]
-fn a_plan_that_cannot_be_read_is_another_program() {
+fn an_unreadable_plan_is_reported_as_diverged() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let garbage = PlanRecord { plan: vec![0xc1], ..plan };
@@ -112,7 +112,7 @@ fn a_plan_that_cannot_be_read_is_another_program() {
 }
 
 #[test]
-fn every_beginning_of_the_journal_can_be_replayed() {
+fn every_prefix_of_the_journal_can_be_replayed() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let (steps, _) = journal(&sample.op, &plan);
@@ -129,7 +129,7 @@ fn every_beginning_of_the_journal_can_be_replayed() {
 }
 
 #[test]
-fn a_journal_with_another_step_is_another_program() {
+fn a_journal_with_a_different_step_is_reported_as_diverged() {
     let changes: [fn(&mut Step); 3] = [
         |step| step.name.push('!'),
         |step| step.act = Act::Wait { duration: Millis(987) },
@@ -148,8 +148,8 @@ fn a_journal_with_another_step_is_another_program() {
             }
         }
         let mut longer = steps;
-        let act = Act::Wait { duration: Millis(1) };
-        longer.push(done(Step::new("one more", act)));
+        let action = Act::Wait { duration: Millis(1) };
+        longer.push(done(Step::new("one more", action)));
         let fault = crate::replay(&sample.op, &plan, &longer).expect_err("one step too many");
         assert!(fault.message.contains("'one more'"), "{}", fault.message);
     }
@@ -157,13 +157,18 @@ fn a_journal_with_another_step_is_another_program() {
 
 // covers: L13 L25
 #[test]
-fn locks_are_asked_for_in_the_global_order_stage_by_stage() {
+fn locks_are_requested_in_the_global_order_across_stages() {
     for sample in samples::all() {
         let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
-        let all: Vec<&LockName> =
+        let names: Vec<&LockName> =
             stages.iter().flat_map(|stage| &stage.changes).map(|(name, _)| name).collect();
-        assert!(all.is_sorted_by(|a, b| a < b), "{}: {all:?}", sample.name);
-        assert_eq!(all.first(), Some(&&LockName::bgl()), "{}: L1, L64", sample.name);
+        assert!(names.is_sorted_by(|a, b| a < b), "{}: {names:?}", sample.name);
+        assert_eq!(
+            names.first(),
+            Some(&&LockName::bgl()),
+            "{}: the big lock is first",
+            sample.name
+        );
         // The lock table accepts this order too.
         let mut table = LockTable::default();
         let job = JobId(1);
@@ -178,7 +183,7 @@ fn locks_are_asked_for_in_the_global_order_stage_by_stage() {
 }
 
 #[test]
-fn locks_do_not_depend_on_when_they_are_asked_for() {
+fn locks_are_deterministic() {
     for sample in samples::all() {
         let stages = || stages(&sample.op, &sample.rig.state);
         assert_eq!(stages(), stages(), "{}", sample.name);
@@ -186,18 +191,18 @@ fn locks_do_not_depend_on_when_they_are_asked_for() {
 }
 
 /// Whether the opcode holds `lock`, or the big lock, exclusively.
-fn holds_alone(sample: &Sample, wanted: &LockName) -> bool {
+fn holds_alone(sample: &Sample, lock: &LockName) -> bool {
     let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
-    let alone = LockChange::Hold(LockMode::Exclusive);
+    let exclusive = LockChange::Hold(LockMode::Exclusive);
     stages
         .iter()
         .flat_map(|stage| &stage.changes)
-        .any(|(name, change)| *change == alone && (name == wanted || *name == LockName::bgl()))
+        .any(|(name, change)| *change == exclusive && (name == lock || *name == LockName::bgl()))
 }
 
 // covers: L40 L41 L42 L76
 #[test]
-fn steps_keep_only_what_is_held_and_the_lock_of_their_instance_to_the_end() {
+fn steps_keep_only_held_locks_and_never_release_the_instance_lock() {
     for sample in samples::all() {
         let stages = stages(&sample.op, &sample.rig.state).expect("locks can be named");
         let held =
@@ -209,7 +214,7 @@ fn steps_keep_only_what_is_held_and_the_lock_of_their_instance_to_the_end() {
             });
         let mut held: BTreeMap<LockName, LockMode> = held.collect();
         let web1 = LockName::instance(&web1());
-        let of_instance = held.get(&web1).copied();
+        let instance_mode = held.get(&web1).copied();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let Some(keeps) = step.keeps else { continue };
             for (name, mode) in &keeps {
@@ -217,17 +222,17 @@ fn steps_keep_only_what_is_held_and_the_lock_of_their_instance_to_the_end() {
                 assert!(is_held, "{}: {}: {name}", sample.name, step.name);
             }
             held = keeps.into_iter().collect();
-            assert_eq!(held.get(&web1).copied(), of_instance, "{}: {}", sample.name, step.name);
+            assert_eq!(held.get(&web1).copied(), instance_mode, "{}: {}", sample.name, step.name);
         }
     }
 }
 
 // covers: L70
 #[test]
-fn what_is_done_to_an_instance_is_done_under_its_lock() {
+fn an_instance_is_changed_only_under_its_exclusive_lock() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
-            let touches = match &step.act {
+            let affects_instance = match &step.act {
                 Act::Call { call, .. } => call.target() != CallTarget::Node,
                 Act::Config(deltas) => deltas.iter().any(|delta| {
                     matches!(
@@ -243,7 +248,12 @@ fn what_is_done_to_an_instance_is_done_under_its_lock() {
                 Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => false,
             };
             let lock = LockName::instance(&web1());
-            assert!(!touches || holds_alone(&sample, &lock), "{}: {}", sample.name, step.name);
+            assert!(
+                !affects_instance || holds_alone(&sample, &lock),
+                "{}: {}",
+                sample.name,
+                step.name
+            );
         }
     }
 }
@@ -259,11 +269,11 @@ fn starts_anew(op: &OpCode, paused: bool) -> bool {
 }
 
 #[test]
-fn every_call_that_makes_something_can_be_taken_back() {
+fn every_call_that_creates_something_has_an_undo() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let Act::Call { call, .. } = &step.act else { continue };
-            let makes = match call.as_ref() {
+            let needs_undo = match call.as_ref() {
                 NodeCall::InstanceStart(call) => starts_anew(&sample.op, call.paused),
                 NodeCall::InstanceCapture(call) => call.take,
                 NodeCall::NodeBackup(_) => true,
@@ -325,64 +335,64 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::NodeReportReplicas(_)
                 | NodeCall::StorageRepair(_) => false,
             };
-            assert_eq!(step.undo.is_some(), makes, "{}: {}", sample.name, step.name);
+            assert_eq!(step.undo.is_some(), needs_undo, "{}: {}", sample.name, step.name);
         }
     }
 }
 
 #[test]
-fn every_step_can_be_done_and_a_call_repeated_changes_nothing() {
+fn every_step_succeeds_and_calls_are_idempotent() {
     for sample in samples::all() {
-        let mut rig = sample.rig.clone();
+        let mut fixture = sample.rig.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
-            rig.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            fixture.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
             if matches!(step.act, Act::Call { .. }) {
-                let once = rig.nodes.clone();
-                assert_eq!(rig.act(&step.act), Ok(()), "{what}");
-                assert_eq!(rig.nodes, once, "{what}");
+                let once = fixture.nodes.clone();
+                assert_eq!(fixture.act(&step.act), Ok(()), "{what}");
+                assert_eq!(fixture.nodes, once, "{what}");
             }
         }
     }
 }
 
 #[test]
-fn an_undo_repeated_changes_nothing_and_neither_does_one_of_nothing() {
+fn an_undo_is_idempotent_and_harmless_before_its_step() {
     for sample in samples::all() {
-        let mut rig = sample.rig.clone();
+        let mut fixture = sample.rig.clone();
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let what = format!("{}: {}", sample.name, step.name);
             if let Some(undo @ Act::Call { .. }) = &step.undo {
-                let before = rig.nodes.clone();
-                let mut tried = rig.clone();
-                assert_eq!(tried.act(undo), Ok(()), "{what}: of nothing");
-                assert_eq!(tried.nodes, before, "{what}: of nothing");
-                tried.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+                let before = fixture.nodes.clone();
+                let mut scratch = fixture.clone();
+                assert_eq!(scratch.act(undo), Ok(()), "{what}: of nothing");
+                assert_eq!(scratch.nodes, before, "{what}: of nothing");
+                scratch.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
                 for _ in 0..2 {
-                    assert_eq!(tried.act(undo), Ok(()), "{what}");
-                    assert_eq!(tried.nodes, before, "{what}");
+                    assert_eq!(scratch.act(undo), Ok(()), "{what}");
+                    assert_eq!(scratch.nodes, before, "{what}");
                 }
             }
-            rig.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
+            fixture.act(&step.act).unwrap_or_else(|fault| panic!("{what}: {fault}"));
         }
     }
 }
 
 #[test]
-fn disks_and_guests_are_where_the_configuration_says_when_an_opcode_is_done() {
+fn disks_and_guests_match_the_configuration_after_every_opcode() {
     for sample in samples::all() {
-        let mut rig = sample.rig.clone();
-        rig.run(sample.op);
-        let instances = || rig.state.instances.values();
+        let mut fixture = sample.rig.clone();
+        fixture.run(sample.op);
+        let instances = || fixture.state.instances.values();
         let disks = instances().flat_map(|instance| {
-            let of_node = |node| instance.disks.iter().map(move |disk| (node, disk.uuid));
-            instance.nodes().flat_map(of_node).collect::<Vec<_>>()
+            let disks_on = |node| instance.disks.iter().map(move |disk| (node, disk.uuid));
+            instance.nodes().flat_map(disks_on).collect::<Vec<_>>()
         });
-        let found: BTreeSet<_> = rig.nodes.disks.keys().copied().collect();
-        assert_eq!(found, disks.collect(), "{}", sample.name);
-        assert!(rig.nodes.shells.is_empty(), "{}: {:?}", sample.name, rig.nodes.shells);
-        for guest in rig.nodes.guests.values() {
-            let instance = rig.state.instances.get(&guest.instance);
+        let actual: BTreeSet<_> = fixture.nodes.disks.keys().copied().collect();
+        assert_eq!(actual, disks.collect(), "{}", sample.name);
+        assert!(fixture.nodes.shells.is_empty(), "{}: {:?}", sample.name, fixture.nodes.shells);
+        for guest in fixture.nodes.guests.values() {
+            let instance = fixture.state.instances.get(&guest.instance);
             let epoch = instance.map(|instance| instance.run_epoch);
             assert_eq!(epoch, Some(guest.epoch), "{}", sample.name);
         }
@@ -396,33 +406,33 @@ fn n_settled(steps: &[Step], failing: usize) -> usize {
 
 /// Runs the steps before `failing`, lets that step fail with or without its effect, and rolls back
 /// the steps that are not settled.
-fn fail_and_unwind(rig: &mut Rig, steps: &[Step], failing: usize, with_effect: bool) {
+fn fail_and_unwind(fixture: &mut Rig, steps: &[Step], failing: usize, with_effect: bool) {
     for step in &steps[..failing] {
-        rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
     }
     // The log rejects a failing configuration change, so it has no effect and needs no undo.
     let is_call = matches!(steps[failing].act, Act::Call { .. });
     if is_call && with_effect {
-        rig.act(&steps[failing].act).expect("it can be done");
+        fixture.act(&steps[failing].act).expect("it can be done");
     }
     let first = n_settled(steps, failing);
-    let owed = if is_call { &steps[first..=failing] } else { &steps[first..failing] };
-    for undo in owed.iter().rev().filter_map(|step| step.undo.as_ref()) {
-        rig.act(undo).expect("it can be taken back");
+    let to_undo = if is_call { &steps[first..=failing] } else { &steps[first..failing] };
+    for undo in to_undo.iter().rev().filter_map(|step| step.undo.as_ref()) {
+        fixture.act(undo).expect("it can be rolled back");
     }
 }
 
 /// Returns the state of the nodes, the instances without their counters and modification times,
 /// and the number of nodes.
-fn world(rig: &Rig) -> (Nodes, Vec<Instance>, usize) {
-    let instances = rig.state.instances.values().map(|instance| {
+fn world(fixture: &Rig) -> (Nodes, Vec<Instance>, usize) {
+    let instances = fixture.state.instances.values().map(|instance| {
         let mut instance = instance.as_ref().clone();
         (instance.mtime, instance.serial, instance.run_epoch) = Default::default();
         // A migration number that was assigned is not rolled back.
         instance.open_migration = None;
         instance
     });
-    (rig.nodes.clone(), instances.collect(), rig.state.nodes.len())
+    (fixture.nodes.clone(), instances.collect(), fixture.state.nodes.len())
 }
 
 // covers: I17 D87
@@ -431,42 +441,46 @@ fn a_migration_that_fails_before_the_guest_has_moved_leaves_everything_as_it_was
     let sample =
         Sample { name: "migrate", op: samples::migrate().into(), rig: samples::with_mirrored() };
     let steps = all_steps(&sample.op, &plan_of(&sample));
-    let moves = |step: &Step| {
+    let resumes = |step: &Step| {
         matches!(&step.act, Act::Call { call, .. }
         if matches!(call.as_ref(), NodeCall::InstanceResume(_)))
     };
-    let moment = steps.iter().position(moves).expect("it continues there");
-    for failing in 0..=moment {
+    let resume_index = steps.iter().position(resumes).expect("the guest resumes on the target");
+    for failing in 0..=resume_index {
         for with_effect in [false, true] {
-            if failing == moment && with_effect {
+            if failing == resume_index && with_effect {
                 continue;
             }
-            let mut rig = sample.rig.clone();
-            fail_and_unwind(&mut rig, &steps, failing, with_effect);
-            assert_eq!(world(&rig), world(&sample.rig), "{}", steps[failing].name);
+            let mut fixture = sample.rig.clone();
+            fail_and_unwind(&mut fixture, &steps, failing, with_effect);
+            assert_eq!(world(&fixture), world(&sample.rig), "{}", steps[failing].name);
         }
     }
-    assert_eq!(n_settled(&steps, moment + 1), moment + 1, "from then on nothing is taken back");
+    assert_eq!(
+        n_settled(&steps, resume_index + 1),
+        resume_index + 1,
+        "from then on nothing is rolled back"
+    );
 }
 
 // covers: I1 I5
 #[test]
 fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
-    let unwinds =
+    let rolls_back =
         |op: &OpCode| matches!(op, OpCode::InstanceCreate(_) | OpCode::InstanceStartup(_));
-    for sample in samples::all().into_iter().filter(|sample| unwinds(&sample.op)) {
+    for sample in samples::all().into_iter().filter(|sample| rolls_back(&sample.op)) {
         let steps = all_steps(&sample.op, &plan_of(&sample));
         for failing in 0..steps.len() {
             for with_effect in [false, true] {
-                let mut rig = sample.rig.clone();
-                fail_and_unwind(&mut rig, &steps, failing, with_effect);
+                let mut fixture = sample.rig.clone();
+                fail_and_unwind(&mut fixture, &steps, failing, with_effect);
                 let mut settled = sample.rig.clone();
                 for step in &steps[..n_settled(&steps, failing)] {
                     settled.act(&step.act).unwrap_or_else(|fault| panic!("{fault}"));
                 }
                 let mut expected = world(&settled);
                 // The remains of a guest that had shut itself down need not be restored.
-                if rig.nodes.guests.is_empty() {
+                if fixture.nodes.guests.is_empty() {
                     expected.0.guests.retain(|_, guest| guest.state != GuestState::Shutdown);
                     expected
                         .0
@@ -474,19 +488,19 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
                         .retain(|instance, _| expected.0.guests.contains_key(instance));
                 }
                 // As in Ganeti, the instance stays marked up after a failed start.
-                for (before, after) in expected.1.iter_mut().zip(rig.state.instances.values()) {
+                for (before, after) in expected.1.iter_mut().zip(fixture.state.instances.values()) {
                     if after.admin_state == AdminState::Up {
                         before.admin_state = AdminState::Up;
                     }
                 }
-                assert_eq!(world(&rig), expected, "{}: {}", sample.name, steps[failing].name);
+                assert_eq!(world(&fixture), expected, "{}: {}", sample.name, steps[failing].name);
             }
         }
     }
 }
 
 #[test]
-fn every_sample_arrives_as_it_was_sent() {
+fn every_sample_survives_encoding_and_decoding() {
     for sample in samples::all() {
         let bytes = gantry_wire::encode(&sample.op).expect("encodes");
         assert_eq!(gantry_wire::decode::<OpCode>(&bytes).ok(), Some(sample.op), "{}", sample.name);
@@ -495,17 +509,21 @@ fn every_sample_arrives_as_it_was_sent() {
 
 // covers: D55
 #[test]
-fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
+fn no_view_of_a_job_or_a_change_reveals_a_disk_secret() {
     let mut n_secrets = 0;
     for sample in samples::all() {
-        let mut rig = sample.rig.clone();
+        let mut fixture = sample.rig.clone();
         let steps = all_steps(&sample.op, &plan_of(&sample));
-        rig.run(sample.op.clone());
-        let acts = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
-        let changes = sample.rig.state.differences(&rig.state).expect("encodes");
-        let shown = serde_json::json!([acts.map(Act::redacted).collect::<Vec<_>>(), changes]);
-        let instances = [&sample.rig, &rig].into_iter().flat_map(|it| it.state.instances.values());
-        for link in instances.flat_map(|it| &it.disks).filter_map(|disk| disk.location.link()) {
+        fixture.run(sample.op.clone());
+        let actions = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
+        let changes = sample.rig.state.differences(&fixture.state).expect("encodes");
+        let shown = serde_json::json!([actions.map(Act::redacted).collect::<Vec<_>>(), changes]);
+        let instances = [&sample.rig, &fixture]
+            .into_iter()
+            .flat_map(|fixture| fixture.state.instances.values());
+        for link in
+            instances.flat_map(|instance| &instance.disks).filter_map(|disk| disk.location.link())
+        {
             assert!(!shown.to_string().contains(&link.salt.0), "{}", sample.name);
             n_secrets += 1;
         }
@@ -514,7 +532,7 @@ fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
 }
 
 #[test]
-fn a_unit_is_asked_for_a_step_only_as_long_as_there_is_one() {
+fn a_complete_journal_finishes_the_opcode() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
         let (steps, answer) = journal(&sample.op, &plan);
@@ -524,7 +542,7 @@ fn a_unit_is_asked_for_a_step_only_as_long_as_there_is_one() {
 }
 
 #[test]
-fn new_ids_come_from_the_facts_and_nothing_else_does() {
+fn only_new_ids_depend_on_the_seed() {
     for sample in samples::all() {
         let mut facts = sample.rig.facts(&sample.op).expect("facts");
         assert_eq!(facts.now, NOW);
@@ -532,7 +550,7 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
         let other = crate::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
         let same = other == plan_of(&sample);
         // These opcodes generate IDs from the seed in the facts.
-        let makes = match &sample.op {
+        let generates_ids = match &sample.op {
             OpCode::InstanceSetParams(op) => {
                 let copies = op.remote_node.is_some() || sample.name == "convert live";
                 !op.disks.is_empty() || !op.nics.is_empty() || copies
@@ -552,6 +570,6 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
             | OpCode::InstanceReplaceDisks(_) => true,
             op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),
         };
-        assert_eq!(same, !makes, "{}", sample.name);
+        assert_eq!(same, !generates_ids, "{}", sample.name);
     }
 }

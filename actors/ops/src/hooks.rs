@@ -122,9 +122,9 @@ pub(super) fn ask<U: LogicalUnit>(
     if let Some(hook) = unit.hook(state, None) {
         for (_, node) in hook.moments() {
             let query = (node, query(hook.name));
-            let answers =
-                is_online(state, node) || queries[..n_own].iter().any(|(asked, _)| *asked == node);
-            if answers && !queries[n_own..].contains(&query) {
+            let may_query = is_online(state, node)
+                || queries[..n_own].iter().any(|(queried, _)| *queried == node);
+            if may_query && !queries[n_own..].contains(&query) {
                 queries.push(query);
             }
         }
@@ -136,7 +136,8 @@ pub(super) fn ask<U: LogicalUnit>(
 
 /// Plans the hook runs around a logical unit's steps. Returns `None` if no node has scripts for it.
 pub(super) fn decide<U: LogicalUnit>(
-    (op, unit): (&OpCode, &U),
+    op: &OpCode,
+    unit: &U,
     plan: &U::Plan,
     state: &ClusterState,
     facts: &Facts,
@@ -144,19 +145,19 @@ pub(super) fn decide<U: LogicalUnit>(
     let hook = unit.hook(state, Some(plan));
     let alone = holds_all(unit, state);
     let mut runs: Vec<HookRun> = Vec::new();
-    let own =
+    let hook_runs =
         hook.iter().flat_map(|hook| hook.moments().map(|(when, node)| (when, node, hook.name)));
-    let updates = state.master.filter(|_| U::UPDATES_CONFIG);
-    let updates = updates.map(|master| (HookMoment::Changed, master, CONFIG_UPDATE));
-    for (when, node, name) in own.chain(updates) {
+    let config_update = state.master.filter(|_| U::UPDATES_CONFIG);
+    let config_update = config_update.map(|master| (HookMoment::Changed, master, CONFIG_UPDATE));
+    for (when, node, name) in hook_runs.chain(config_update) {
         let scripts = scripts_of(facts, node, name, when);
         let is_new = !runs.iter().any(|run| (run.when, run.node) == (when, node));
         if is_new && !scripts.is_empty() {
             let Some(node_name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
                 continue;
             };
-            let time = if alone { time_alone(state, when, node) } else { HOOKS_TIME };
-            runs.push(HookRun { when, node, node_name, scripts, time });
+            let timeout = if alone { time_alone(state, when, node) } else { HOOKS_TIME };
+            runs.push(HookRun { when, node, node_name, scripts, time: timeout });
         }
     }
     // A node that is offline now runs no pre scripts; one that will be offline, no post scripts.
@@ -168,9 +169,9 @@ pub(super) fn decide<U: LogicalUnit>(
     env.extend(unit.hook_env(&HookStates { before: state, now: state }, plan).named("GANETI_"));
     let mut env_after = BTreeMap::new();
     if runs.iter().any(|run| matches!(run.when, HookMoment::Leaving | HookMoment::After)) {
-        let now = projection::after(state, &unit.steps(plan, &[]), facts.now);
-        runs.retain(|run| run.when != HookMoment::After || is_online(&now, run.node));
-        let states = HookStates { before: state, now: &now };
+        let projected = projection::after(state, &unit.steps(plan, &[]), facts.now);
+        runs.retain(|run| run.when != HookMoment::After || is_online(&projected, run.node));
+        let states = HookStates { before: state, now: &projected };
         env_after = unit.hook_env(&states, plan).named("GANETI_POST_");
     }
     let hook = hook.map(|hook| hook.name.to_owned()).unwrap_or_default();
@@ -180,7 +181,8 @@ pub(super) fn decide<U: LogicalUnit>(
 /// Plans the post scripts of `hook` for a logical unit that runs them as its own steps, because its
 /// result depends on them.
 pub(super) fn as_own_steps(
-    (op, hook): (&OpCode, &Hook),
+    op: &OpCode,
+    hook: &Hook,
     env: HookEnv,
     state: &ClusterState,
     facts: &Facts,
@@ -192,17 +194,17 @@ pub(super) fn as_own_steps(
         let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIME };
         (!run.scripts.is_empty()).then_some(run)
     };
-    let mut all = common(op, Some(hook), state);
+    let mut variables = common(op, Some(hook), state);
     let env_after = env.clone().named("GANETI_POST_");
-    all.extend(env.named("GANETI_"));
+    variables.extend(env.named("GANETI_"));
     let runs = hook.post.iter().filter_map(run).collect();
-    HookPlan { hook: hook.name.to_owned(), env: all, env_after, runs, alone: false }
+    HookPlan { hook: hook.name.to_owned(), env: variables, env_after, runs, alone: false }
 }
 
 /// Whether the logical unit holds the big lock exclusively, so that no other job can run.
 fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
-    let all = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
-    unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&all))
+    let big_lock = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));
+    unit.locks(0, state).is_ok_and(|stage| stage.changes.contains(&big_lock))
 }
 
 /// Returns the script timeout for a logical unit that holds the big lock exclusively.
@@ -231,8 +233,7 @@ fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<St
         ("GANETI_CLUSTER", cluster),
         ("GANETI_MASTER", state.master.map(|master| state.name_of_node(master))),
     ];
-    let said = variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    said.collect()
+    variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
 /// Returns the next step of an opcode that has hook runs. `next_of_unit` returns the logical unit's
@@ -243,14 +244,14 @@ fn common(op: &OpCode, hook: Option<&Hook>, state: &ClusterState) -> BTreeMap<St
 pub(super) fn next(
     plan: &HookPlan,
     done: &[StepRecord],
-    own: impl FnOnce(&[StepRecord]) -> Result<Next, Fault>,
+    next_of_unit: impl FnOnce(&[StepRecord]) -> Result<Next, Fault>,
 ) -> Result<Next, Fault> {
     let step = |run| Ok(Next::Step(Box::new(plan.step(run))));
     if let Some(run) = plan.at(HookMoment::Before).nth(done.len()) {
         return step(run);
     }
-    let (asked, rest) = done.split_at(plan.at(HookMoment::Before).count());
-    let denials = denials(plan, asked);
+    let (pre_records, rest) = done.split_at(plan.at(HookMoment::Before).count());
+    let denials = denials(plan, pre_records);
     if !denials.is_empty() {
         return Err(Fault::denied_by(denials));
     }
@@ -260,26 +261,26 @@ pub(super) fn next(
     let rest = &rest[plan.at(HookMoment::Leaving).count()..];
     let is_after = |record: &&StepRecord| runs_after(plan, &record.step);
     let n_after = rest.iter().rev().take_while(is_after).count();
-    let of_unit = &rest[..rest.len() - n_after];
-    let answer = match own(of_unit)? {
-        Next::Finish(answer) => Next::Finish(answer),
+    let unit_records = &rest[..rest.len() - n_after];
+    let result = match next_of_unit(unit_records)? {
+        Next::Finish(result) => Next::Finish(result),
         next @ Next::Step(_) => return Ok(next),
     };
-    let changed = of_unit.iter().any(|record| matches!(record.step.act, Act::Config(_)));
+    let changed = unit_records.iter().any(|record| matches!(record.step.act, Act::Config(_)));
     let updates = plan.at(HookMoment::Changed).filter(|_| changed);
     match plan.at(HookMoment::After).chain(updates).nth(n_after) {
         Some(run) => step(run),
-        None => Ok(answer),
+        None => Ok(result),
     }
 }
 
 /// Returns the logical unit's steps with the hook steps around them, if no script denies.
-pub(super) fn around(plan: &HookPlan, own: Vec<Step>) -> Vec<Step> {
+pub(super) fn around(plan: &HookPlan, unit_steps: Vec<Step>) -> Vec<Step> {
     let runs = |when| plan.at(when).map(|run| plan.step(run));
-    let changes = own.iter().any(|step| matches!(step.act, Act::Config(_)));
+    let changes = unit_steps.iter().any(|step| matches!(step.act, Act::Config(_)));
     let before = runs(HookMoment::Before).chain(runs(HookMoment::Leaving));
     let after = runs(HookMoment::After).chain(runs(HookMoment::Changed).filter(|_| changes));
-    before.chain(own).chain(after).collect()
+    before.chain(unit_steps).chain(after).collect()
 }
 
 /// Whether `step` runs post scripts, which follow the logical unit's own steps.
@@ -291,8 +292,8 @@ fn runs_after(plan: &HookPlan, step: &Step) -> bool {
 
 /// Collects the denials of pre scripts. A run with an unknown outcome counts as a denial. As in
 /// Ganeti, an unreachable node does not.
-fn denials(plan: &HookPlan, asked: &[StepRecord]) -> Vec<HookFailure> {
-    let of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
+fn denials(plan: &HookPlan, pre_records: &[StepRecord]) -> Vec<HookFailure> {
+    let denials_of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
         Some(StepResult::Done(outcome)) => {
             NodeRunHooks::answer(outcome).cloned().unwrap_or_default()
         }
@@ -305,7 +306,7 @@ fn denials(plan: &HookPlan, asked: &[StepRecord]) -> Vec<HookFailure> {
         }
         Some(StepResult::Failed(_)) | None => Vec::new(),
     };
-    plan.at(HookMoment::Before).zip(asked).flat_map(of_run).collect()
+    plan.at(HookMoment::Before).zip(pre_records).flat_map(denials_of_run).collect()
 }
 
 #[cfg(test)]

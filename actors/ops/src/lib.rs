@@ -159,7 +159,7 @@ pub fn arguments(op: &OpCode) -> Result<(), Fault> {
 /// The unit's fault, or `InternalError` if it panics.
 pub fn locks(op: &OpCode, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
     let mut stage = guarded(op, "locks", || on_opcode!(op, unit => unit.locks(stage, state)))?;
-    stage.changes.sort_by(|a, b| a.0.cmp(&b.0));
+    stage.changes.sort_by(|left, right| left.0.cmp(&right.0));
     stage.changes.dedup();
     Ok(stage)
 }
@@ -174,21 +174,21 @@ pub fn stops_guest(op: &OpCode) -> Option<(&InstanceName, Millis)> {
 /// # Errors
 /// The unit's fault, or `InternalError` if it panics.
 pub fn facts(op: &OpCode, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let ask = || {
+    let call = || {
         on_opcode!(op, unit => {
             let mut queries = unit.facts(state)?;
             hooks::ask(unit, state, &mut queries);
             Ok(queries)
         })
     };
-    guarded(op, "facts", ask)
+    guarded(op, "facts", call)
 }
 
 /// Calls [`LogicalUnit::more_facts`] for an opcode.
 pub fn more_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-    let ask = || Ok(on_opcode!(op, unit => unit.more_facts(state, facts)));
+    let call = || Ok(on_opcode!(op, unit => unit.more_facts(state, facts)));
     // After a panic, the check reports the missing facts.
-    guarded(op, "more facts", ask).unwrap_or_default()
+    guarded(op, "more facts", call).unwrap_or_default()
 }
 
 /// Calls [`LogicalUnit::more_rounds`] for an opcode.
@@ -206,7 +206,7 @@ pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRec
         on_opcode!(op, unit => {
             unit.arguments()?;
             let plan = unit.check(state, facts)?;
-            let hooks = hooks::decide((op, unit), &plan, state, facts);
+            let hooks = hooks::decide(op, unit, &plan, state, facts);
             Ok(PlanRecord { hooks, ..record(unit, &plan, state)? })
         })
     };
@@ -245,13 +245,13 @@ pub fn course(op: &OpCode, plan: &PlanRecord) -> Result<Vec<Step>, Fault> {
 fn guarded<T>(
     op: &OpCode,
     stage: &str,
-    ask: impl FnOnce() -> Result<T, Fault>,
+    call: impl FnOnce() -> Result<T, Fault>,
 ) -> Result<T, Fault> {
-    let asked = std::panic::catch_unwind(AssertUnwindSafe(|| {
+    let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
         fault_injection::maybe_panic(stage);
-        ask()
+        call()
     }));
-    asked.unwrap_or_else(|_| {
+    result.unwrap_or_else(|_| {
         let id = op.op_id();
         let text = format!("{id}: internal error (in '{stage}'); see the master's log");
         Err(Fault::new(FaultCode::InternalError, text))
@@ -282,9 +282,9 @@ pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<()
 
 /// Whether two steps do the same thing. Log messages are ignored, because another version of Gantry
 /// may word them differently.
-fn is_same(decided: &Step, journalled: &Step) -> bool {
-    let silent = |step: &Step| Step { says: None, ..step.clone() };
-    silent(decided) == silent(journalled)
+fn is_same(derived: &Step, journalled: &Step) -> bool {
+    let without_message = |step: &Step| Step { says: None, ..step.clone() };
+    without_message(derived) == without_message(journalled)
 }
 
 fn record<U: LogicalUnit>(
@@ -293,7 +293,7 @@ fn record<U: LogicalUnit>(
     state: &ClusterState,
 ) -> Result<PlanRecord, Fault> {
     let plan = gantry_wire::encode(plan)
-        .map_err(|e| Fault::from_error(FaultCode::InternalError, "encode the plan", &e))?;
+        .map_err(|error| Fault::from_error(FaultCode::InternalError, "encode the plan", &error))?;
     let revision = state.revision;
     Ok(PlanRecord { plan, revision, hooks: None })
 }
@@ -313,7 +313,8 @@ fn course_of<U: LogicalUnit>(unit: &U, record: &PlanRecord) -> Result<Option<Vec
         if steps.len() > STEPS_MAX as usize {
             break;
         }
-        let n_same = done.iter().zip(&steps).take_while(|(a, b)| a.step == **b).count();
+        let n_same =
+            done.iter().zip(&steps).take_while(|(record, step)| record.step == **step).count();
         if n_same == done.len() && n_same == steps.len() {
             unit.result(&plan, &done)?;
             return Ok(Some(steps));
@@ -330,32 +331,33 @@ fn next_of<U: LogicalUnit>(
     done: &[StepRecord],
 ) -> Result<Next, Fault> {
     let plan = plan_of(unit, record)?;
-    let own = |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
-        Some(step) => Ok(Next::Step(Box::new(step))),
-        None => {
-            let stored = serde_json::to_value(unit.result(&plan, done)?).map_err(|error| {
-                Fault::from_error(FaultCode::InternalError, "encode the result", &error)
-            })?;
-            Ok(Next::Finish(stored))
-        }
-    };
+    let next_unit_step =
+        |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
+            Some(step) => Ok(Next::Step(Box::new(step))),
+            None => {
+                let stored = serde_json::to_value(unit.result(&plan, done)?).map_err(|error| {
+                    Fault::from_error(FaultCode::InternalError, "encode the result", &error)
+                })?;
+                Ok(Next::Finish(stored))
+            }
+        };
     match &record.hooks {
-        Some(hooks) => hooks::next(hooks, done, own),
-        None => own(done),
+        Some(hooks) => hooks::next(hooks, done, next_unit_step),
+        None => next_unit_step(done),
     }
 }
 
 fn plan_of<U: LogicalUnit>(_unit: &U, record: &PlanRecord) -> Result<U::Plan, Fault> {
     gantry_wire::decode(&record.plan)
-        .map_err(|e| Fault::from_error(FaultCode::LuDiverged, "read the plan", &e))
+        .map_err(|error| Fault::from_error(FaultCode::LuDiverged, "read the plan", &error))
 }
 
 /// Whether an opcode may run on a node other than the master. See [`LogicalUnit::ON_MASTER_ONLY`].
 pub fn may_run_elsewhere(op: &OpCode) -> bool {
-    fn may<U: LogicalUnit>(_unit: &U) -> bool {
+    fn is_allowed<U: LogicalUnit>(_unit: &U) -> bool {
         !U::ON_MASTER_ONLY
     }
-    on_opcode!(op, unit => may(unit))
+    on_opcode!(op, unit => is_allowed(unit))
 }
 
 /// Returns the only lock stage of an opcode: the big lock in shared mode, then `locks`.
@@ -387,13 +389,13 @@ pub(crate) fn big_lock() -> LockStage {
 }
 
 /// Returns a `WrongInput` fault.
-fn wrong_input(why: impl ToString) -> Fault {
-    Fault::new(FaultCode::WrongInput, why.to_string())
+fn wrong_input(message: impl ToString) -> Fault {
+    Fault::new(FaultCode::WrongInput, message.to_string())
 }
 
 /// Returns a `WrongState` fault.
-fn wrong_state(why: impl ToString) -> Fault {
-    Fault::new(FaultCode::WrongState, why.to_string())
+fn wrong_state(message: impl ToString) -> Fault {
+    Fault::new(FaultCode::WrongState, message.to_string())
 }
 
 /// Maximum number of names in a message. More would bury the advice that follows.
@@ -422,10 +424,10 @@ fn log_entry(lines: &[String]) -> Option<String> {
 pub(crate) fn need<'a, T>(
     facts: &'a Facts,
     node: &Node,
-    question: &Question<T>,
+    query: &Question<T>,
 ) -> Result<&'a T, Fault> {
-    let fact = given(facts.get(node.uuid, question.query()), node)?;
-    question.read(fact).ok_or_else(|| {
+    let fact = given(facts.get(node.uuid, query.query()), node)?;
+    query.read(fact).ok_or_else(|| {
         let text = format!("node {} sent an unexpected answer: {fact:?}", node.name);
         Fault::new(FaultCode::InternalError, text)
     })

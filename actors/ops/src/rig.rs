@@ -227,7 +227,7 @@ impl Rig {
             hypervisors: vec![(HypervisorKind::Fake, "fake".into())],
             ..NodeInfo::default()
         };
-        let mut rig = Self {
+        let mut fixture = Self {
             state: ClusterState::default(),
             nodes: Nodes::default(),
             info,
@@ -246,52 +246,53 @@ impl Rig {
             allocator: Fact::No { reason: "there is no such program".into() },
             no_image_at: None,
         };
-        rig.init(node(1));
-        let more = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
-        rig.config(&more).expect("new nodes");
-        rig
+        fixture.init(node(1));
+        let additions = [2, 3].map(|number| ConfigDelta::NodeAdd(Box::new(node(number))));
+        fixture.config(&additions).expect("new nodes");
+        fixture
     }
 
     /// A cluster that consists only of the master.
     pub(super) fn alone() -> Self {
-        let mut rig = Self::new();
-        rig.state = ClusterState::default();
-        rig.init(node(1));
-        rig
+        let mut fixture = Self::new();
+        fixture.state = ClusterState::default();
+        fixture.init(node(1));
+        fixture
     }
 
     /// A cluster with the CA `old`, which every node trusts.
     pub(super) fn with_authority() -> Self {
-        let mut rig = Self::new();
+        let mut fixture = Self::new();
         let old = authority("old");
         let name = SecretName::authority(&old.fingerprint);
         let expected = KeyGeneration(0);
         let rotate =
             TrustChange::KeyRotate { expected, secrets: BTreeMap::from([(name, sealed())]) };
         for change in [rotate, TrustChange::AuthorityFound(old.clone())] {
-            rig.config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
+            fixture.config(&[ConfigDelta::Trust(Box::new(change))]).expect("a new authority");
         }
-        let believed = rig.state.nodes.keys().map(|node| (*node, old.certificate.clone()));
-        rig.nodes.believed = believed.collect();
-        rig
+        let trusted = fixture.state.nodes.keys().map(|node| (*node, old.certificate.clone()));
+        fixture.nodes.believed = trusted.collect();
+        fixture
     }
 
     /// A cluster with the stopped instance `web1`, whose disks exist.
     pub(super) fn with_instance() -> Self {
-        let mut rig = Self::new();
+        let mut fixture = Self::new();
         let disks = instance().disks;
-        rig.nodes.disks = disks.iter().map(|disk| ((node_id(2), disk.uuid), None)).collect();
-        rig.nodes.sizes = disks.iter().map(|disk| ((node_id(2), disk.uuid), disk.size)).collect();
-        rig.config(&[ConfigDelta::InstanceAdd(Box::new(instance()))]).expect("a new instance");
-        rig
+        fixture.nodes.disks = disks.iter().map(|disk| ((node_id(2), disk.uuid), None)).collect();
+        fixture.nodes.sizes =
+            disks.iter().map(|disk| ((node_id(2), disk.uuid), disk.size)).collect();
+        fixture.config(&[ConfigDelta::InstanceAdd(Box::new(instance()))]).expect("a new instance");
+        fixture
     }
 
     /// A cluster in which `web1` is running.
     pub(super) fn with_running() -> Self {
-        let mut rig = Self::with_instance();
-        rig.mark(AdminState::Up);
-        rig.hold(GuestState::Running, instance().run_epoch);
-        rig
+        let mut fixture = Self::with_instance();
+        fixture.mark(AdminState::Up);
+        fixture.hold(GuestState::Running, instance().run_epoch);
+        fixture
     }
 
     fn init(&mut self, node: Node) {
@@ -373,9 +374,10 @@ impl Rig {
         match query {
             FactQuery::Node => {
                 let mut info = self.infos.get(&node).unwrap_or(&self.info).clone();
-                let here = self.nodes.guests.values();
-                let here = here.filter(|g| self.nodes.places.get(&g.instance) == Some(&node));
-                info.memory_guests.extend(here.map(|guest| (guest.instance, guest.memory)));
+                let on_node = self.nodes.guests.values();
+                let on_node =
+                    on_node.filter(|guest| self.nodes.places.get(&guest.instance) == Some(&node));
+                info.memory_guests.extend(on_node.map(|guest| (guest.instance, guest.memory)));
                 Fact::Node(info)
             }
             FactQuery::Host { name, .. } if name.starts_with("unknown") => {
@@ -460,11 +462,13 @@ impl Rig {
         let stages = stages(&op, &self.state).expect("locks can be named");
         let text = |stage: LockStage| {
             let changes = stage.changes.into_iter();
-            let mut lines = changes.map(|(name, change)| format!("{name} {change:?}"));
-            let mut stage: Vec<String> = lines.by_ref().collect();
+            let mut stage: Vec<String> =
+                changes.map(|(name, change)| format!("{name} {change:?}")).collect();
             for number in 1..4 {
                 let uuid = node_id(number).to_string();
-                stage.iter_mut().for_each(|l| *l = l.replace(&uuid, node_name(number).as_str()));
+                for line in &mut stage {
+                    *line = line.replace(&uuid, node_name(number).as_str());
+                }
             }
             stage
         };

@@ -74,15 +74,15 @@ pub(super) fn repair_storage() -> RepairNodeStorage {
 
 /// A cluster with a volume group that has the volumes for [`adopt`] on node 2.
 pub(super) fn with_volumes() -> Rig {
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| {
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.push(DiskTemplate::Plain);
         cluster.settings.vg_name = Some("vg0".into());
     });
     for (name, size) in [("volume vg0/old", 1024), ("volume vg0/older", 512)] {
-        rig.nodes.volumes.insert((node_id(2), name.into()), MiB(size));
+        fixture.nodes.volumes.insert((node_id(2), name.into()), MiB(size));
     }
-    rig
+    fixture
 }
 
 /// Like [`create`], with replicas on node 3.
@@ -101,42 +101,42 @@ pub(super) fn somewhere(op: InstanceCreate) -> InstanceCreate {
 
 /// `web1` runs on node 2 and has secondary replicas on node 3.
 pub(super) fn with_mirrored() -> Rig {
-    let mut rig = Rig::new();
-    rig.run(create_mirrored());
-    rig
+    let mut fixture = Rig::new();
+    fixture.run(create_mirrored());
+    fixture
 }
 
 /// Like [`with_mirrored`], but node 2 has lost power and is marked offline.
 pub(super) fn with_dead_node() -> Rig {
-    let mut rig = with_mirrored();
-    rig.nodes.lose_power(node_id(2));
-    rig.silent.insert(node_id(2));
-    rig.change_node(2, |node| node.offline = true);
-    rig
+    let mut fixture = with_mirrored();
+    fixture.nodes.lose_power(node_id(2));
+    fixture.silent.insert(node_id(2));
+    fixture.change_node(2, |node| node.offline = true);
+    fixture
 }
 
 /// Like [`with_mirrored`], but `web1` was marked down and failed over to node 3 while node 2 was
 /// partitioned and marked offline. Node 2 is reachable again and still runs the old guest.
 pub(super) fn with_old_guest() -> Rig {
-    let mut rig = with_mirrored();
-    rig.change_node(2, |node| node.offline = true);
-    rig.mark(AdminState::Down);
-    rig.silent.insert(node_id(2));
-    rig.run(failover());
-    rig.silent.clear();
-    rig
+    let mut fixture = with_mirrored();
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.mark(AdminState::Down);
+    fixture.silent.insert(node_id(2));
+    fixture.run(failover());
+    fixture.silent.clear();
+    fixture
 }
 
 /// The diskless `web1` was failed over to node 3 while node 2 was unreachable and kept running it.
 pub(super) fn with_former_node() -> Rig {
-    let mut rig = Rig::new();
-    rig.run(InstanceCreate { start: true, ..diskless() });
-    rig.change_node(2, |node| node.offline = true);
-    rig.mark(AdminState::Down);
-    rig.silent.insert(node_id(2));
-    rig.run(InstanceFailover { target_node: Some(node_name(3)), ..failover() });
-    rig.silent.clear();
-    rig
+    let mut fixture = Rig::new();
+    fixture.run(InstanceCreate { start: true, ..diskless() });
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.mark(AdminState::Down);
+    fixture.silent.insert(node_id(2));
+    fixture.run(InstanceFailover { target_node: Some(node_name(3)), ..failover() });
+    fixture.silent.clear();
+    fixture
 }
 
 pub(super) fn diskless() -> InstanceCreate {
@@ -152,9 +152,9 @@ pub(super) fn diskless() -> InstanceCreate {
 
 /// Like [`with_mirrored`], but `web1` is stopped.
 pub(super) fn with_mirrored_down() -> Rig {
-    let mut rig = with_mirrored();
-    rig.run(shutdown());
-    rig
+    let mut fixture = with_mirrored();
+    fixture.run(shutdown());
+    fixture
 }
 
 pub(super) fn remove() -> InstanceRemove {
@@ -181,13 +181,13 @@ pub(super) fn migrate() -> InstanceMigrate {
 
 /// The guest of `web1` has migrated from node 2 to node 3, but the configuration is not updated.
 pub(super) fn with_half_a_migration() -> Rig {
-    let mut rig = with_mirrored();
+    let mut fixture = with_mirrored();
     let op = migrate().into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     for step in all_steps(&op, &plan) {
-        rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+        fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
         if step.name.starts_with("resume instance") {
-            return rig;
+            return fixture;
         }
     }
     panic!("it does not move")
@@ -240,9 +240,9 @@ pub(super) fn grow() -> InstanceGrowDisk {
 
 /// The node of `web1` is offline.
 pub(super) fn with_offline_node() -> Rig {
-    let mut rig = Rig::with_instance();
-    rig.change_node(2, |node| node.offline = true);
-    rig
+    let mut fixture = Rig::with_instance();
+    fixture.change_node(2, |node| node.offline = true);
+    fixture
 }
 
 pub(super) fn add_node() -> NodeAdd {
@@ -270,12 +270,12 @@ pub(super) fn readd_node() -> NodeAdd {
 
 /// Node 2 is a candidate and the primary node of `web1`, and there is a token to re-add it.
 pub(super) fn with_token_for_candidate() -> Rig {
-    let mut rig = Rig::with_instance();
-    rig.change_node(2, |node| node.master_candidate = true);
+    let mut fixture = Rig::with_instance();
+    fixture.change_node(2, |node| node.master_candidate = true);
     let NodeAdd { node_name, node_uuid, readd, .. } = readd_node();
     let token = JoinTokenRecord { node_name, node: node_uuid, readd, ..token() };
-    rig.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
-    rig
+    fixture.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+    fixture
 }
 
 pub(super) fn remove_node(number: u8) -> NodeRemove {
@@ -305,11 +305,11 @@ pub(super) fn with_silence() -> Rig {
 
 /// Every node has an out-of-band helper.
 pub(super) fn with_helper() -> Rig {
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| {
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| {
         cluster.settings.ndparams.oob_program = Some("/bin/oob".into());
     });
-    rig
+    fixture
 }
 
 /// Sets the size of the candidate pool.
@@ -318,8 +318,8 @@ pub(super) fn pool_of(size: u32) -> ClusterSetParams {
 }
 
 /// Enables or disables automatic failover.
-pub(super) fn auto_failover(wanted: bool) -> ClusterSetParams {
-    ClusterSetParams { auto_failover: Some(wanted), ..ClusterSetParams::default() }
+pub(super) fn auto_failover(enabled: bool) -> ClusterSetParams {
+    ClusterSetParams { auto_failover: Some(enabled), ..ClusterSetParams::default() }
 }
 
 /// Lets other master candidates execute jobs too.
@@ -330,10 +330,10 @@ fn spread() -> ClusterSetParams {
 
 /// The cluster has a master IP.
 pub(super) fn with_master_ip() -> Rig {
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     let ip = "192.0.2.250".parse().map(MasterIpChoice::Ip).ok();
-    rig.run(ClusterSetParams { master_ip: ip, ..ClusterSetParams::default() });
-    rig
+    fixture.run(ClusterSetParams { master_ip: ip, ..ClusterSetParams::default() });
+    fixture
 }
 
 /// Waits three times on the master and on two nodes.
@@ -364,9 +364,9 @@ pub(super) fn del_tags() -> TagsDel {
 
 /// `web1` has the tags of [`set_tags`].
 pub(super) fn with_tags() -> Rig {
-    let mut rig = Rig::with_instance();
-    rig.run(set_tags());
-    rig
+    let mut fixture = Rig::with_instance();
+    fixture.run(set_tags());
+    fixture
 }
 
 pub(super) fn renew_authority() -> ClusterRenewCrypto {
@@ -378,22 +378,22 @@ pub(super) fn renew_nodes() -> ClusterRenewCrypto {
 }
 
 pub(super) fn with_token() -> Rig {
-    let mut rig = Rig::new();
-    rig.config(&[ConfigDelta::TokenIssue(token())]).expect("a new token");
-    rig
+    let mut fixture = Rig::new();
+    fixture.config(&[ConfigDelta::TokenIssue(token())]).expect("a new token");
+    fixture
 }
 
 /// `web1` should run and has shut itself down.
 pub(super) fn with_user_down() -> Rig {
-    let mut rig = Rig::with_instance();
-    rig.mark(AdminState::Up);
-    rig.hold(GuestState::Shutdown, instance().run_epoch);
-    rig
+    let mut fixture = Rig::with_instance();
+    fixture.mark(AdminState::Up);
+    fixture.hold(GuestState::Shutdown, instance().run_epoch);
+    fixture
 }
 
 /// Samples for mirrored disks, node storage and allocation.
 fn on_two_nodes() -> Vec<Sample> {
-    let sample = |name, op: OpCode, rig| Sample { name, op, rig };
+    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
     let output_fields = vec!["name".to_owned()];
     let volumes = NodeQueryvols { output_fields: output_fields.clone(), nodes: Vec::new() };
     let storage =
@@ -472,11 +472,11 @@ pub(super) fn scripts() -> HookScripts {
 
 /// Samples that involve no instance.
 fn on_no_instance() -> Vec<Sample> {
-    let sample = |name, op: OpCode, rig| Sample { name, op, rig };
+    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
     let tags_of_cluster = TagsSet { object: TagObject::Cluster, ..set_tags() };
     let netdev = ClusterSetParams { master_netdev: Some("br1".into()), ..Default::default() };
-    let mut two = Rig::new();
-    two.run(pool_of(2));
+    let mut two_candidates = Rig::new();
+    two_candidates.run(pool_of(2));
     let demote = NodeSetParams { drained: Some(true), auto_promote: true, ..modify_node(2) };
     vec![
         sample("renew the authority", renew_authority().into(), Rig::with_authority()),
@@ -485,7 +485,7 @@ fn on_no_instance() -> Vec<Sample> {
         sample("add a node", add_node().into(), with_token()),
         sample("add a node again", readd_node().into(), with_token_for_candidate()),
         sample("remove a node", remove_node(3).into(), Rig::new()),
-        sample("modify a node", demote.into(), two),
+        sample("modify a node", demote.into(), two_candidates),
         sample("modify the cluster", pool_of(3).into(), Rig::new()),
         sample("activate the master IP", ClusterActivateMasterIp {}.into(), with_master_ip()),
         sample("deactivate the master IP", ClusterDeactivateMasterIp {}.into(), with_master_ip()),
@@ -502,7 +502,7 @@ fn on_no_instance() -> Vec<Sample> {
 }
 
 fn on_one_node() -> Vec<Sample> {
-    let sample = |name, op: OpCode, rig| Sample { name, op, rig };
+    let sample = |name, op: OpCode, fixture| Sample { name, op, rig: fixture };
     let no_install = InstanceCreate { osparams: BTreeMap::new(), no_install: true, ..create() };
     let mark_up = InstanceStartup { ignore_offline_nodes: true, ..startup() };
     let mark_down = InstanceShutdown { ignore_offline_nodes: true, ..shutdown() };

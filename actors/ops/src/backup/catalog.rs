@@ -24,21 +24,21 @@ impl LogicalUnit for BackupCatalog {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let question = Question::catalog(repository, self.instance_name.clone());
-        Ok(vec![(master(state)?.uuid, question.into())])
+        let query = Question::catalog(repository, self.instance_name.clone());
+        Ok(vec![(master(state)?.uuid, query.into())])
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let question = Question::catalog(repository, self.instance_name.clone());
-        let mut rows = need(facts, master(state)?, &question)?.clone();
+        let query = Question::catalog(repository, self.instance_name.clone());
+        let mut rows = need(facts, master(state)?, &query)?.clone();
         // Without an instance only the latest backups are listed, and those never expire.
         let Some(name) = &self.instance_name else { return Ok(rows) };
         let series: BTreeSet<_> = rows.iter().map(|row| row.series).collect();
-        let kept_of = |series: &u64| {
-            repository.keep.kept(rows.iter().filter(|it| it.series == *series).map(|it| it.id))
+        let kept_in_series = |series: &u64| {
+            repository.keep.kept(rows.iter().filter(|row| row.series == *series).map(|row| row.id))
         };
-        let kept: BTreeSet<_> = series.iter().flat_map(kept_of).collect();
+        let kept: BTreeSet<_> = series.iter().flat_map(kept_in_series).collect();
         let spared: BTreeSet<_> = rows
             .iter()
             .filter(|row| row.is_damaged && kept.contains(&row.id))

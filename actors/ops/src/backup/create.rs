@@ -33,29 +33,30 @@ pub struct Plan {
 
 /// Chooses how to read the disks of a running guest, and returns the volumes to read.
 fn of_running(
-    (state, facts): (&ClusterState, &Facts),
+    state: &ClusterState,
+    facts: &Facts,
     instance: &Instance,
     node: &Node,
 ) -> Result<(BackupSource, Vec<Volume>), Fault> {
     let kind = instance.hypervisor();
     let name = &instance.name;
     let hvparams = guest::cluster(state)?.hvparams_of(instance);
-    let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough());
-    if kind == HypervisorKind::Kvm && !is_passed {
+    let is_passthrough = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough());
+    if kind == HypervisorKind::Kvm && !is_passthrough {
         return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
     }
     if instance.disk_template.features().tracks_changes {
         return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
     }
     let Some(pairs) = snapshots(instance) else {
-        let kind = if is_passed { "SCSI passthrough".to_owned() } else { kind.to_string() };
+        let kind = if is_passthrough { "SCSI passthrough".to_owned() } else { kind.to_string() };
         return Err(wrong_state(format!(
             "instance {name} is running, and {kind} can only be backed up while it runs with the \
              templates plain, thin, drbd, rbd and ext; shut it down first"
         )));
     };
-    if let Some(why) = outdated(facts, instance, node)?.into_iter().next() {
-        return Err(wrong_state(why));
+    if let Some(reason) = outdated(facts, instance, node)?.into_iter().next() {
+        return Err(wrong_state(reason));
     }
     Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
 }
@@ -93,7 +94,7 @@ impl LogicalUnit for BackupCreate {
         }
         guest::not_elsewhere(state, facts, instance, None)?;
         let (reads, sources) = match guest::running(facts, instance, node)? {
-            Some(report) if !report.state.is_over() => of_running((state, facts), instance, node)?,
+            Some(report) if !report.state.is_over() => of_running(state, facts, instance, node)?,
             _ => (BackupSource::Disks, instance.volumes(node.uuid)),
         };
         let contents = Contents { raw: true, include_private: true };
@@ -112,11 +113,11 @@ impl LogicalUnit for BackupCreate {
                 .filter(|other| *other != series(&repository.name))
                 .collect(),
         };
-        let says = format!("Backing up instance {} to repository {}", new.name, repository.name);
+        let message = format!("Backing up instance {} to repository {}", new.name, repository.name);
         let action = BackupAction::Create(Box::new(new));
-        let words = ["back up the disks".into(), says];
+        let work_id = guest::derived(facts, "work", 0);
         let task =
-            Task::new((node.uuid, guest::derived(facts, "work", 0)), repository, action, words);
+            Task::new(node.uuid, work_id, repository, action, "back up the disks".into(), message);
         Ok(Plan { id, instance: instance.clone(), reads, task })
     }
 

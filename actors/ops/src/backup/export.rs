@@ -95,13 +95,13 @@ pub(super) fn outdated(
     instance: &Instance,
     node: &Node,
 ) -> Result<Vec<String>, Fault> {
-    let mut all = Vec::new();
+    let mut messages = Vec::new();
     for disk in Replicas::of(instance, node.uuid).iter() {
         if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
-            all.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
+            messages.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
         }
     }
-    Ok(all)
+    Ok(messages)
 }
 
 fn provider(disk: &Disk) -> Option<&str> {
@@ -114,21 +114,23 @@ fn provider(disk: &Disk) -> Option<&str> {
 fn captures(
     op: &BackupExport,
     facts: &Facts,
-    (instance, node): (&Instance, &Node),
+    instance: &Instance,
+    node: &Node,
 ) -> Result<bool, Fault> {
-    let mut lacks = (snapshots(instance).is_none())
+    let mut obstacle = (snapshots(instance).is_none())
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
     for name in instance.disks.iter().filter_map(provider) {
-        let found = need(facts, node, &Question::providers())?.iter().find(|it| it.name == name);
-        if !found.is_some_and(|it| it.has_snapshots) {
-            lacks = Some(format!("provider {name} has no snapshot script"));
+        let provider_info =
+            need(facts, node, &Question::providers())?.iter().find(|info| info.name == name);
+        if !provider_info.is_some_and(|info| info.has_snapshots) {
+            obstacle = Some(format!("provider {name} has no snapshot script"));
         }
     }
-    match outdated(facts, instance, node)?.pop().or(lacks) {
+    match outdated(facts, instance, node)?.pop().or(obstacle) {
         None => Ok(true),
         Some(_) if op.long_sleep => Ok(false),
-        Some(why) => Err(wrong_state(format!(
-            "instance {} cannot run during its export, because {why}; {}--long-sleep keeps it \
+        Some(reason) => Err(wrong_state(format!(
+            "instance {} cannot run during its export, because {reason}; {}--long-sleep keeps it \
              down until the export has ended",
             instance.name,
             if op.shutdown { "" } else { "instead of --noshutdown, " }
@@ -138,17 +140,18 @@ fn captures(
 
 fn zeroing(
     op: &BackupExport,
-    (state, facts): (&ClusterState, &Facts),
+    state: &ClusterState,
+    facts: &Facts,
     instance: &Instance,
 ) -> Result<Option<Helper>, Fault> {
     if !op.zero_free_space {
         return Ok(None);
     }
     let size: u64 = instance.disks.iter().map(|disk| disk.size.0).sum();
-    let [fixed, per_mib] =
-        [op.zeroing_timeout_fixed, op.zeroing_timeout_per_mib].map(|it| it.map_or(0, |it| it.0.0));
+    let fixed = op.zeroing_timeout_fixed.map_or(0, |timeout| timeout.0.0);
+    let per_mib = op.zeroing_timeout_per_mib.map_or(0, |timeout| timeout.0.0);
     let timeout = Millis(per_mib.saturating_mul(size).saturating_add(fixed));
-    Helper::to_zero((state, facts), instance, timeout).map(Some)
+    Helper::to_zero(state, facts, instance, timeout).map(Some)
 }
 
 fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
@@ -193,9 +196,9 @@ impl LogicalUnit for BackupExport {
         if self.long_sleep && !self.shutdown {
             return Err(wrong_input("long_sleep needs shutdown: it keeps the instance down"));
         }
-        let has_times =
-            [self.zeroing_timeout_fixed, self.zeroing_timeout_per_mib].map(|it| it.is_some());
-        if has_times != [self.zero_free_space; 2] || (self.zero_free_space && !self.shutdown) {
+        let has_timeouts = [self.zeroing_timeout_fixed, self.zeroing_timeout_per_mib]
+            .map(|timeout| timeout.is_some());
+        if has_timeouts != [self.zero_free_space; 2] || (self.zero_free_space && !self.shutdown) {
             return Err(wrong_input(
                 "zero_free_space, zeroing_timeout_fixed and zeroing_timeout_per_mib need each \
                  other, and shutdown",
@@ -221,7 +224,7 @@ impl LogicalUnit for BackupExport {
         queries.extend(disk_sizes::queries(instance));
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
         let image = Helper::zeroing_image(state).filter(|_| self.zero_free_space);
-        queries.extend(image.map(|question| (node, question.into())));
+        queries.extend(image.map(|query| (node, query.into())));
         let has_provider = instance.disks.iter().any(|disk| provider(disk).is_some());
         queries.extend(has_provider.then_some((node, FactQuery::Providers)));
         if may_restart(self, instance) || self.zero_free_space {
@@ -244,7 +247,7 @@ impl LogicalUnit for BackupExport {
             return Err(wrong_state("Can not remove instance without shutting it down before"));
         }
         let mut restart = None;
-        let zeroing = zeroing(self, (state, facts), instance)?;
+        let zeroing = zeroing(self, state, facts, instance)?;
         if runs && may_restart(self, instance) {
             // The guest must not be stopped if it could not be started again.
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
@@ -256,20 +259,19 @@ impl LogicalUnit for BackupExport {
             restart = Some(GuestSpec { balloon, epoch, ..spec });
         }
         let keeps_running = restart.is_some() || (runs && !self.shutdown);
-        let scripts =
-            || match Scripts::of((state, facts), (instance, node), &SecretParams::default()) {
-                Ok((scripts, _)) => Ok(scripts),
-                Err(fault) => {
-                    Err(Fault { message: format!("{}; --raw needs no OS", fault.message), ..fault })
-                }
-            };
+        let scripts = || match Scripts::of(state, facts, instance, node, &SecretParams::default()) {
+            Ok((scripts, _)) => Ok(scripts),
+            Err(fault) => {
+                Err(Fault { message: format!("{}; --raw needs no OS", fault.message), ..fault })
+            }
+        };
         let (mut others, mut warnings) = keepers(state, facts, &instance.name)?;
         others.retain(|(node, _)| *node != target.uuid);
         warnings.extend(private_warning(self, instance));
         let contents = config::Contents { raw: self.raw, include_private: self.include_private };
         let measured = disk_sizes::measured(facts, node, instance)?;
         Ok(Plan {
-            captures: keeps_running && captures(self, facts, (instance, node))?,
+            captures: keeps_running && captures(self, facts, instance, node)?,
             scripts: runs_script(self, instance).then(scripts).transpose()?,
             config: config::of_instance(contents, state, &measured, facts.now)?,
             sizes: measured.disks.iter().map(|disk| disk.size).collect(),
@@ -321,7 +323,8 @@ impl LogicalUnit for BackupExport {
             let stop = guest::stop_step(instance, self.shutdown_timeout.0, false);
             steps.push(stop.says(format!("Shutting down instance {}", instance.name)));
         }
-        steps.extend(plan.zeroing.iter().flat_map(|it| it.steps("Zeroing free disk space")));
+        steps
+            .extend(plan.zeroing.iter().flat_map(|helper| helper.steps("Zeroing free disk space")));
         let config = Box::new(plan.config.clone());
         let finish = on_target(NodeExport::Finish { name: name(), instance: id, config });
         let finish = Step::new("finish the export", finish).settles();
@@ -334,15 +337,19 @@ impl LogicalUnit for BackupExport {
                 steps.extend(restart(plan));
             }
         }
-        let own = plan.config.get("export", "id");
-        steps.extend(plan.others.iter().map(|it| remove_from(it, &instance.name, own).may_fail()));
-        steps.extend(plan.removal.iter().flat_map(|it| removal(self).steps(it, &[])));
+        let export_id = plan.config.get("export", "id");
+        steps.extend(
+            plan.others.iter().map(|node| remove_from(node, &instance.name, export_id).may_fail()),
+        );
+        steps.extend(
+            plan.removal.iter().flat_map(|removal_plan| removal(self).steps(removal_plan, &[])),
+        );
         steps
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let act = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
-        let restart = done.iter().find(|record| Some(&record.step.act) == act.as_ref());
+        let action = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
+        let restart = done.iter().find(|record| Some(&record.step.act) == action.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
                 Err(fault.within("restart the instance; its export is complete"))
@@ -394,7 +401,7 @@ fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step>
             disk: source.clone(),
             direction,
             size: *size,
-            script: script.and_then(|it| it.for_dump(OsScript::Export, source, sources)),
+            script: script.and_then(|scripts| scripts.for_dump(OsScript::Export, source, sources)),
             keeper: plan.target.uuid,
             keeper_address: plan.target.address.clone(),
             foreign: None,

@@ -29,7 +29,7 @@ impl LogicalUnit for BackupQuery {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&self.nodes, state).map(|asked| asked.queries(&FactQuery::Exports))
+        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Exports))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {

@@ -31,12 +31,13 @@ fn keepers(
     facts: &Facts,
     name: &InstanceName,
 ) -> Result<(Vec<Keeper>, Vec<String>), Fault> {
-    let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &Question::exports());
-    answers.retain(|(_, names)| names.iter().any(|it| it == name.as_str()));
-    Ok((answers.iter().map(|(node, _)| (node.uuid, node.name.clone())).collect(), silent))
+    let (mut answers, warnings) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+    answers.retain(|(_, names)| names.iter().any(|export| export == name.as_str()));
+    Ok((answers.iter().map(|(node, _)| (node.uuid, node.name.clone())).collect(), warnings))
 }
 
-fn remove_from((node, place): &Keeper, name: &InstanceName, except: Option<&str>) -> Step {
+fn remove_from(location: &Keeper, name: &InstanceName, except: Option<&str>) -> Step {
+    let (node, node_name) = location;
     let call = NodeExport::Remove { name: name.clone(), except: except.map(str::to_owned) };
-    Step::new(format!("remove the export on node {place}"), Act::call(*node, call))
+    Step::new(format!("remove the export on node {node_name}"), Act::call(*node, call))
 }

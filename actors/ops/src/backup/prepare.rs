@@ -64,12 +64,12 @@ impl LogicalUnit for BackupPrepare {
         check_serial(instance, self.serial)?;
         if !self.preview {
             let marks = self.mark && self.offer.contains(SECRET);
-            let needed = if marks { AdminState::Down } else { AdminState::Offline };
-            if instance.admin_state != needed {
-                let needed = needed.as_str();
-                let present = instance.admin_state.as_str();
+            let required = if marks { AdminState::Down } else { AdminState::Offline };
+            if instance.admin_state != required {
+                let required = required.as_str();
+                let current = instance.admin_state.as_str();
                 return Err(wrong_state(format!(
-                    "instance {name} is marked {present}, not {needed}"
+                    "instance {name} is marked {current}, not {required}"
                 )));
             }
             guest::check_stopped(state, facts, instance, "move it to another cluster")?;
@@ -88,7 +88,7 @@ impl LogicalUnit for BackupPrepare {
         Ok(Plan {
             config: self.offer.contains(SECRET).then(describe).transpose()?,
             address: guest::primary(state, instance)?.address.clone(),
-            authority: signing.map(|it| it.fingerprint.clone()).unwrap_or_default(),
+            authority: signing.map(|authority| authority.fingerprint.clone()).unwrap_or_default(),
             instance: instance.clone(),
         })
     }

@@ -45,15 +45,16 @@ impl LogicalUnit for BackupPrune {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let question = Question::victims(find(state, self.repository.as_ref())?, victims(self)?);
-        Ok(vec![(master(state)?.uuid, question.into())])
+        let query = Question::victims(find(state, self.repository.as_ref())?, victims(self)?);
+        Ok(vec![(master(state)?.uuid, query.into())])
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Task, Fault> {
         let repository = find(state, self.repository.as_ref())?;
-        let victims = victims(self)?;
-        let found = need(facts, master(state)?, &Question::victims(repository, victims.clone()))?;
-        match &victims {
+        let selection = victims(self)?;
+        let query = Question::victims(repository, selection.clone());
+        let found = need(facts, master(state)?, &query)?;
+        match &selection {
             Victims::Instance(name) if found.is_empty() => return Err(none_of(name)),
             Victims::Backups(ids) => {
                 if let Some(unknown) = some_names(ids.iter().filter(|id| !found.contains(id))) {
@@ -62,12 +63,13 @@ impl LogicalUnit for BackupPrune {
             }
             Victims::Instance(_) | Victims::Expired => {}
         }
-        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        let node = master(state)?.uuid;
+        let work_id = guest::derived(facts, "work", 0);
         let name = some_names(found).map_or("free unused space".to_owned(), |ids| {
             format!("remove {} backup(s): {ids}", found.len())
         });
-        let words = [name, format!("Pruning repository {}", repository.name)];
-        Ok(Task::new(work, repository, BackupAction::Prune(victims), words))
+        let message = format!("Pruning repository {}", repository.name);
+        Ok(Task::new(node, work_id, repository, BackupAction::Prune(selection), name, message))
     }
 
     fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {

@@ -24,25 +24,25 @@ impl LogicalUnit for BackupRemove {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::Exports))
+        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::Exports))
     }
 
     /// As in Ganeti, a missing export is not an error.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let name = &self.instance_name;
-        let (keepers, silent) = keepers(state, facts, name)?;
-        let mut steps = warnings(&silent);
+        let (locations, node_errors) = keepers(state, facts, name)?;
+        let mut steps = warnings(&node_errors);
         // Remove it from every node that answers: a node that was down when an export failed has a
         // partial export that it does not list.
-        let (all, _) = Asked::of(&[], state)?.answers(facts, &Question::exports());
-        let all = all.iter().map(|(node, _)| (node.uuid, node.name.clone()));
-        steps.extend(all.map(|node| remove_from(&node, name, None)));
-        if keepers.is_empty() {
-            let says = format!(
+        let (answers, _) = Asked::of(&[], state)?.answers(facts, &Question::exports());
+        let nodes = answers.iter().map(|(node, _)| (node.uuid, node.name.clone()));
+        steps.extend(nodes.map(|node| remove_from(&node, name, None)));
+        if locations.is_empty() {
+            let message = format!(
                 " - WARNING: No export is named {name}; `gnt-backup list` shows the full names"
             );
-            let nothing = Act::Wait { duration: Millis(0) };
-            steps.push(Step::new("report that there is no export", nothing).says(says));
+            let no_op = Act::Wait { duration: Millis(0) };
+            steps.push(Step::new("report that there is no export", no_op).says(message));
         }
         Ok(steps)
     }

@@ -30,17 +30,19 @@ fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<Fo
 fn pairs(
     op: &BackupRestoreDisks,
     instance: &Instance,
-    found: &FoundExport,
+    backup: &FoundExport,
 ) -> Result<Vec<(Volume, String)>, Fault> {
     let n_disks = instance.disks.len();
-    let n_stored = found.dump_bytes.len();
+    let n_stored = backup.dump_bytes.len();
     if op.disks.is_empty() && n_disks != n_stored {
         let text = format!("the instance has {n_disks} disk(s), and the backup {n_stored}");
         return Err(wrong_input(text + "; choose some with --disks"));
-    } else if let Some(index) = op.disks.iter().find(|it| **it as usize >= n_disks.min(n_stored)) {
+    } else if let Some(index) =
+        op.disks.iter().find(|index| **index as usize >= n_disks.min(n_stored))
+    {
         return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
     }
-    let origin = |index: usize| found.config.get("instance", &format!("disk{index}_origin"));
+    let origin = |index: usize| backup.config.get("instance", &format!("disk{index}_origin"));
     let is_stored = |disk: &Disk| {
         (0..n_stored).any(|index| origin(index) == Some(&disk.lasting_id().to_string()))
     };
@@ -51,14 +53,15 @@ fn pairs(
             instance.name
         )));
     }
-    let chosen =
-        (0..).zip(&instance.disks).filter(|it| op.disks.is_empty() || op.disks.contains(&it.0));
+    let selected = (0..)
+        .zip(&instance.disks)
+        .filter(|(index, _)| op.disks.is_empty() || op.disks.contains(index));
     let pair = |(index, disk): (u32, &Disk)| {
-        let value = |key: &str| found.config.get("instance", &format!("disk{index}_{key}"));
+        let value = |key: &str| backup.config.get("instance", &format!("disk{index}_{key}"));
         let from = value("dump").unwrap_or_default();
         // After disks were removed, an index may belong to another disk.
-        let is_other = |it: &&Disk| {
-            it.uuid != disk.uuid && value("origin") == Some(&it.lasting_id().to_string())
+        let is_other = |other: &&Disk| {
+            other.uuid != disk.uuid && value("origin") == Some(&other.lasting_id().to_string())
         };
         if let Some(other) = instance.disks.iter().find(is_other) {
             return Err(wrong_input(format!(
@@ -66,8 +69,8 @@ fn pairs(
                 other.index
             )));
         }
-        let own = disk.uuid.to_string();
-        let bytes = found.dump_bytes.get(from).copied();
+        let disk_id = disk.uuid.to_string();
+        let bytes = backup.dump_bytes.get(from).copied();
         let is_same = value("origin") == Some(&disk.lasting_id().to_string());
         if !is_same && is_stored(disk) {
             return Err(wrong_input(format!(
@@ -75,7 +78,7 @@ fn pairs(
             )));
         }
         // A disk never shrinks, but its storage may have rounded it up.
-        if let Some(bytes) = bytes.filter(|bytes| own != from && *bytes > disk.size.bytes()) {
+        if let Some(bytes) = bytes.filter(|bytes| disk_id != from && *bytes > disk.size.bytes()) {
             let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
             return Err(wrong_input(text + "; grow it first"));
         }
@@ -83,17 +86,17 @@ fn pairs(
             return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
         }
         if !is_same && value("name") != disk.name.as_deref() {
-            let [stored, own] =
+            let [stored, current] =
                 [value("name"), disk.name.as_deref()].map(|name| name.unwrap_or("none"));
             return Err(wrong_input(format!(
-                "disk {index} has the name {own}, but the name {stored} in the backup; if it \
+                "disk {index} has the name {current}, but the name {stored} in the backup; if it \
                  is the right one, rename it with `gnt-instance modify --disk \
                  {index}:modify,name={stored}`"
             )));
         }
         Ok((instance.volume(disk, instance.primary), from.to_owned()))
     };
-    chosen.map(pair).collect()
+    selected.map(pair).collect()
 }
 
 impl LogicalUnit for BackupRestoreDisks {
@@ -130,30 +133,33 @@ impl LogicalUnit for BackupRestoreDisks {
         guest::not_offline(instance)?;
         check_writable(instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
-        let found = need(facts, node, &question(self, state)?)?;
-        let id = BackupId(found.stamp);
+        let backup = need(facts, node, &question(self, state)?)?;
+        let id = BackupId(backup.stamp);
         let source = self.source.as_ref().unwrap_or(name);
-        let pairs = pairs(self, instance, found)?;
+        let pairs = pairs(self, instance, backup)?;
         let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
         let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
-        let words = ["verify the backup".to_owned(), format!("Verifying backup {id}")];
-        let verify =
-            Task::new((node.uuid, guest::derived(facts, "verify", 0)), repository, verify, words);
+        let work_id = guest::derived(facts, "verify", 0);
+        let step_name = "verify the backup".to_owned();
+        let message = format!("Verifying backup {id}");
+        let verify = Task::new(node.uuid, work_id, repository, verify, step_name, message);
         let restore = |(disk, from): (Volume, String)| {
             let instance = source.clone();
             let index = disk.index;
             let target = Box::new(disk.clone());
             let action =
                 BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
-            let words = [format!("restore disk {index}"), format!("Restoring disk {index}")];
+            let step_name = format!("restore disk {index}");
+            let message = format!("Restoring disk {index}");
             let work = guest::derived(facts, "restore", index);
-            (disk, Task::new((node.uuid, work), repository, action, words))
+            (disk, Task::new(node.uuid, work, repository, action, step_name, message))
         };
         Ok((node.uuid, verify, pairs.into_iter().map(restore).collect()))
     }
 
-    fn steps(&self, (node, verify, disks): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
-        let replicas = Replicas::among(disks.iter().map(|it| it.0.clone()).collect(), *node);
+    fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (node, verify, disks) = plan;
+        let replicas = Replicas::among(disks.iter().map(|(disk, _)| disk.clone()).collect(), *node);
         let record = |damage| {
             let uuids = disks.iter().map(|(disk, _)| disk.uuid).collect();
             disks.first().map(|(first, _)| disk_damage::record(first.instance, uuids, damage))

@@ -14,90 +14,100 @@ use crate::samples::exports::{
 };
 use crate::samples::model::op;
 
-fn steps(rig: &Rig, op: &gantry_model::opcodes::OpCode) -> Vec<String> {
-    all_steps(op, &rig.check(op).expect("accepted")).into_iter().map(|step| step.name).collect()
+fn steps(fixture: &Rig, op: &gantry_model::opcodes::OpCode) -> Vec<String> {
+    all_steps(op, &fixture.check(op).expect("accepted")).into_iter().map(|step| step.name).collect()
 }
 
 fn place(steps: &[String], name: &str) -> usize {
-    steps.iter().position(|it| it.starts_with(name)).unwrap_or_else(|| panic!("{name}: {steps:?}"))
+    steps
+        .iter()
+        .position(|step| step.starts_with(name))
+        .unwrap_or_else(|| panic!("{name}: {steps:?}"))
 }
 
 // covers: D122 S74
 #[test]
 fn a_guest_is_down_only_until_its_disks_are_captured() {
-    let all = steps(&with_drbd(), &export(json!({})));
+    let names = steps(&with_drbd(), &export(json!({})));
     let order = ["stop", "take snapshots", "restart", "export disk 0", "remove the snap", "finish"];
-    assert!(order.map(|name| place(&all, name)).is_sorted(), "{all:?}");
+    assert!(order.map(|name| place(&names, name)).is_sorted(), "{names:?}");
     let live = steps(&with_drbd(), &export(json!({ "shutdown": false })));
     assert!(!live.iter().any(|step| step.contains("instance")), "{live:?}");
 }
 
 #[test]
-fn a_replica_that_is_behind_is_not_captured() {
-    let rig = Rig { in_sync: false, ..with_drbd() };
-    let refused = rig.check(&export(json!({}))).expect_err("its volume is old");
-    assert!(refused.message.contains("not up to date"), "{refused}");
-    let all = steps(&rig, &export(json!({ "long_sleep": true })));
-    assert!(place(&all, "finish") < place(&all, "restart"), "{all:?}");
+fn a_replica_that_is_out_of_sync_is_not_captured() {
+    let fixture = Rig { in_sync: false, ..with_drbd() };
+    let error = fixture.check(&export(json!({}))).expect_err("its volume is old");
+    assert!(error.message.contains("not up to date"), "{error}");
+    let names = steps(&fixture, &export(json!({ "long_sleep": true })));
+    assert!(place(&names, "finish") < place(&names, "restart"), "{names:?}");
 }
 
 #[test]
 fn an_instance_is_removed_only_after_its_export_is_settled() {
-    let rig = with_running();
+    let fixture = with_running();
     let op = export(json!({ "remove_instance": true }));
-    let all = all_steps(&op, &rig.check(&op).expect("accepted"));
-    let settled = all.iter().position(|step| step.settles).expect("one settles");
+    let planned = all_steps(&op, &fixture.check(&op).expect("accepted"));
+    let settled = planned.iter().position(|step| step.settles).expect("one settles");
     assert!(
-        all[..settled].iter().all(|it| !it.name.contains("remove") && !it.name.contains("mark"))
+        planned[..settled]
+            .iter()
+            .all(|step| !step.name.contains("remove") && !step.name.contains("mark"))
     );
-    assert!(all.last().is_some_and(|step| step.name.starts_with("remove instance")));
+    assert!(planned.last().is_some_and(|step| step.name.starts_with("remove instance")));
 }
 
 // covers: S77
 #[test]
-fn an_import_gives_back_the_same_instance() {
+fn an_import_recreates_the_same_instance() {
     let before = with_running();
-    let mut rig = with_export();
-    rig.run(import(json!({ "identify_defaults": true })));
-    let shape = |rig: &Rig| {
-        let it = rig.state.instances.values().next().expect("one").clone();
-        let cluster = rig.state.cluster.clone().expect("there");
-        let disks: Vec<_> = it.disks.iter().map(|it| (it.size, it.mode, it.name.clone())).collect();
-        let nics: Vec<_> = it.nics.iter().map(|nic| (nic.mac.clone(), nic.ip)).collect();
-        let params = (it.hvparams.over(&cluster.hvparams), it.beparams.over(&cluster.beparams));
-        (disks, nics, params, it.os.clone(), it.tags.clone())
+    let mut fixture = with_export();
+    fixture.run(import(json!({ "identify_defaults": true })));
+    let summary = |fixture: &Rig| {
+        let instance = fixture.state.instances.values().next().expect("one").clone();
+        let cluster = fixture.state.cluster.clone().expect("there");
+        let disks: Vec<_> =
+            instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.name.clone())).collect();
+        let nics: Vec<_> = instance.nics.iter().map(|nic| (nic.mac.clone(), nic.ip)).collect();
+        let params =
+            (instance.hvparams.over(&cluster.hvparams), instance.beparams.over(&cluster.beparams));
+        (disks, nics, params, instance.os.clone(), instance.tags.clone())
     };
-    assert_eq!(shape(&rig), shape(&before));
-    assert!(rig.state.instances.values().all(|new| new.osparams.is_empty()), "os-image is dropped");
-    assert!(rig.state.addresses.is_empty(), "no reservation is left");
+    assert_eq!(summary(&fixture), summary(&before));
+    assert!(
+        fixture.state.instances.values().all(|new| new.osparams.is_empty()),
+        "os-image is dropped"
+    );
+    assert!(fixture.state.addresses.is_empty(), "no reservation is left");
 }
 
 #[test]
-fn an_import_holds_only_its_instance_while_it_copies() {
+fn an_import_locks_only_its_instance_while_it_copies() {
     let op = import(json!({}));
-    let all = all_steps(&op, &with_export().check(&op).expect("accepted"));
-    let before = all.iter().take_while(|step| !step.name.starts_with("import disk"));
-    let own = (LockName::instance(&crate::rig::web1()), LockMode::Exclusive);
+    let planned = all_steps(&op, &with_export().check(&op).expect("accepted"));
+    let before = planned.iter().take_while(|step| !step.name.starts_with("import disk"));
+    let instance_lock = (LockName::instance(&crate::rig::web1()), LockMode::Exclusive);
     let kept = before.filter_map(|step| step.keeps.clone()).last();
-    assert_eq!(kept, Some(vec![(LockName::bgl(), LockMode::Shared), own]));
+    assert_eq!(kept, Some(vec![(LockName::bgl(), LockMode::Shared), instance_lock]));
 }
 
 #[test]
 fn the_address_of_a_running_import_is_not_given_to_another_instance() {
-    let mut rig = with_export();
+    let mut fixture = with_export();
     let op = import(json!({}));
-    let all = all_steps(&op, &rig.check(&op).expect("accepted"));
-    for step in all.iter().take_while(|step| !step.name.starts_with("import disk")) {
-        rig.act(&step.act).expect("done");
+    let planned = all_steps(&op, &fixture.check(&op).expect("accepted"));
+    for step in planned.iter().take_while(|step| !step.name.starts_with("import disk")) {
+        fixture.act(&step.act).expect("done");
     }
     let other = json!({ "instance_name": "web2", "mode": "create", "no_install": true,
         "disk_template": "diskless", "nics": [{ "ip": "192.0.2.7" }] });
-    let refused = rig.check(&import(other)).expect_err("it is reserved");
-    assert!(refused.message.contains("being imported"), "{refused}");
+    let error = fixture.check(&import(other)).expect_err("it is reserved");
+    assert!(error.message.contains("being imported"), "{error}");
 }
 
 #[test]
-fn a_config_that_cannot_be_used_is_refused_with_its_key() {
+fn the_error_for_an_invalid_config_names_the_key() {
     for (section, key, value) in [
         ("export", "version", "1"),
         ("instance", "disk0_size", "big"),
@@ -107,15 +117,15 @@ fn a_config_that_cannot_be_used_is_refused_with_its_key() {
         ("instance", "hypervisor", "bhyve"),
         ("backend", "vcpus", "many"),
     ] {
-        let mut rig = with_export();
-        rig.nodes.exports.values_mut().for_each(|config| config.set(section, key, value));
-        let refused = rig.check(&import(json!({}))).expect_err(key);
-        assert!(refused.message.contains(key), "{refused}");
+        let mut fixture = with_export();
+        fixture.nodes.exports.values_mut().for_each(|config| config.set(section, key, value));
+        let error = fixture.check(&import(json!({}))).expect_err(key);
+        assert!(error.message.contains(key), "{error}");
     }
 }
 
-fn refusal(rig: &Rig, op: &gantry_model::opcodes::OpCode) -> String {
-    rig.check(op).expect_err("refused").message
+fn refusal(fixture: &Rig, op: &gantry_model::opcodes::OpCode) -> String {
+    fixture.check(op).expect_err("refused").message
 }
 
 #[test]
@@ -126,10 +136,11 @@ fn the_disks_of_an_instance_that_may_be_moving_are_not_restored() {
 
 #[test]
 fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
-    let all = all_steps(&preview(), &with_drbd().check(&preview()).expect("accepted"));
-    let [Act::Call { call, .. }] = &all.iter().map(|it| it.act.clone()).collect::<Vec<_>>()[..]
+    let planned = all_steps(&preview(), &with_drbd().check(&preview()).expect("accepted"));
+    let [Act::Call { call, .. }] =
+        &planned.iter().map(|step| step.act.clone()).collect::<Vec<_>>()[..]
     else {
-        panic!("{all:?}")
+        panic!("{planned:?}")
     };
     assert!(matches!(&**call,
         NodeCall::NodeExport(NodeExport::OfferAbroad { disks, .. }) if disks.is_empty()));
@@ -137,41 +148,41 @@ fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
 
 #[test]
 fn a_guest_is_not_stopped_for_a_zeroing_image_that_is_missing() {
-    let mut rig = with_helpers();
-    rig.no_image_at = rig.state.instances.values().next().map(|it| it.primary);
-    assert!(refusal(&rig, &zeroing_export()).contains("there is no image"));
+    let mut fixture = with_helpers();
+    fixture.no_image_at = fixture.state.instances.values().next().map(|instance| instance.primary);
+    assert!(refusal(&fixture, &zeroing_export()).contains("there is no image"));
 }
 
 /// Returns a fixture with a whole-disk export of OS `tiny`, whose only NIC is for the metadata
 /// service.
 fn with_talking_export() -> Rig {
-    let mut rig = with_export();
-    for config in rig.nodes.exports.values_mut() {
+    let mut fixture = with_export();
+    for config in fixture.nodes.exports.values_mut() {
         config.set("instance", "nic0_name", "ganeti:communication:web1");
         config.set("export", "os_label", "tiny");
     }
-    rig
+    fixture
 }
 
 #[test]
 fn an_export_cannot_give_its_guest_the_metadata_service() {
-    let mut rig = with_talking_export();
-    rig.run(import(json!({})));
-    assert!(rig.state.instances.values().all(|it| it.nics.is_empty()));
+    let mut fixture = with_talking_export();
+    fixture.run(import(json!({})));
+    assert!(fixture.state.instances.values().all(|instance| instance.nics.is_empty()));
 }
 
 #[test]
 fn the_first_start_after_an_import_of_whole_disks_knows_the_os() {
     let op = import(json!({ "instance_communication": true }));
-    let all = all_steps(&op, &with_talking_export().check(&op).expect("accepted"));
-    let told = all.iter().find_map(|step| match &step.act {
+    let planned = all_steps(&op, &with_talking_export().check(&op).expect("accepted"));
+    let metadata = planned.iter().find_map(|step| match &step.act {
         Act::Call { call, .. } => match &**call {
             NodeCall::InstanceStart(start) => start.spec.metadata.clone(),
             _ => None,
         },
         _ => None,
     });
-    assert_eq!(told.expect("it has the service").os, "tiny");
+    assert_eq!(metadata.expect("it has the service").os, "tiny");
 }
 
 #[test]
@@ -183,12 +194,18 @@ fn a_live_restore_needs_a_disk() {
 }
 
 #[test]
-fn kvm_refuses_a_read_only_disk_before_it_is_made() {
-    let mut rig = with_export();
-    rig.change_cluster(|it| it.enabled_hypervisors.push(gantry_model::params::HypervisorKind::Kvm));
-    rig.nodes.exports.values_mut().for_each(|config| config.set("instance", "disk1_mode", "ro"));
+fn kvm_refuses_a_read_only_disk_before_it_is_created() {
+    let mut fixture = with_export();
+    fixture.change_cluster(|cluster| {
+        cluster.enabled_hypervisors.push(gantry_model::params::HypervisorKind::Kvm)
+    });
+    fixture
+        .nodes
+        .exports
+        .values_mut()
+        .for_each(|config| config.set("instance", "disk1_mode", "ro"));
     let op = import(json!({ "hypervisor": "kvm", "start": false }));
-    assert!(refusal(&rig, &op).contains("mode of disk 1"));
+    assert!(refusal(&fixture, &op).contains("mode of disk 1"));
 }
 
 #[test]
@@ -207,10 +224,10 @@ fn a_move_cannot_claim_an_instance_that_is_marked_offline() {
 
 #[test]
 fn a_move_neither_releases_nor_removes_an_instance_that_has_changed() {
-    let rig = with_offline();
-    let serial = rig.state.instances.values().next().expect("one").serial.0 - 1;
+    let fixture = with_offline();
+    let serial = fixture.state.instances.values().next().expect("one").serial.0 - 1;
     let remove = op("INSTANCE_REMOVE", json!({ "instance_name": "web1", "serial": serial }));
     for op in [prepare(json!({ "mark": true, "serial": serial })), remove] {
-        assert!(refusal(&rig, &op).contains("has changed"));
+        assert!(refusal(&fixture, &op).contains("has changed"));
     }
 }

@@ -31,9 +31,10 @@ impl LogicalUnit for BackupVerify {
         let id = backup_id(self.backup.as_ref())?;
         let action =
             BackupAction::Verify { instance: self.instance_name.clone(), id, disks: vec![] };
-        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
-        let says = format!("Verifying backups in repository {}", repository.name);
-        Ok(Task::new(work, repository, action, ["verify the backups".to_owned(), says]))
+        let node = master(state)?.uuid;
+        let work_id = guest::derived(facts, "work", 0);
+        let message = format!("Verifying backups in repository {}", repository.name);
+        Ok(Task::new(node, work_id, repository, action, "verify the backups".to_owned(), message))
     }
 
     fn steps(&self, task: &Task, done: &[StepRecord]) -> Vec<Step> {

@@ -41,14 +41,14 @@ impl Plan {
     pub(super) fn steps(&self, name: &str) -> Vec<Step> {
         let change = ClusterChange { master_ip: Some(self.settings.clone()), ..Default::default() };
         let delta = ConfigDelta::ClusterChange { expected: Some(self.serial), change };
-        let noted = Step::new("record the requested state", Act::change(delta)).settles();
-        vec![noted, Step::new(name, Act::AwaitMasterIp)]
+        let record = Step::new("record the requested state", Act::change(delta)).settles();
+        vec![record, Step::new(name, Act::AwaitMasterIp)]
     }
 }
 
 pub(super) fn cluster(state: &ClusterState) -> Result<&Cluster, Fault> {
-    let none = || Fault::new(FaultCode::WrongState, "there is no cluster");
-    state.cluster.as_deref().ok_or_else(none)
+    let no_cluster = || Fault::new(FaultCode::WrongState, "there is no cluster");
+    state.cluster.as_deref().ok_or_else(no_cluster)
 }
 
 /// Returns the master IP settings after OP_CLUSTER_SET_PARAMS, with lines for the job log, or
@@ -60,59 +60,60 @@ pub(super) fn modified(
     if !op.changes_master_ip() {
         return Ok(None);
     }
-    let former = cluster(state)?.settings.of_master_ip();
+    let old = cluster(state)?.settings.of_master_ip();
     let settings = MasterIpSettings {
-        ip: op.master_ip.map_or(former.ip, |choice| choice.ip()),
-        netdev: op.master_netdev.clone().or_else(|| former.netdev.clone()),
-        netmask: op.master_netmask.or(former.netmask),
-        use_external_script: op.use_external_mip_script.unwrap_or(former.use_external_script),
+        ip: op.master_ip.map_or(old.ip, |choice| choice.ip()),
+        netdev: op.master_netdev.clone().or_else(|| old.netdev.clone()),
+        netmask: op.master_netmask.or(old.netmask),
+        use_external_script: op.use_external_mip_script.unwrap_or(old.use_external_script),
         // As in Ganeti, the address is up after a change.
         off_in: None,
     };
-    let refused = |text: String| Fault::new(FaultCode::WrongInput, text);
-    settings.check(ip_version(state)).map_err(|error| refused(error.to_string()))?;
+    let input_error = |text: String| Fault::new(FaultCode::WrongInput, text);
+    settings.check(ip_version(state)).map_err(|error| input_error(error.to_string()))?;
     if let Some((ip, node)) = settings.ip.and_then(|ip| Some((ip, owner(state, ip)?))) {
-        return Err(refused(format!(
+        return Err(input_error(format!(
             "{ip} is the address of node {node} and cannot be the master IP"
         )));
     }
-    let lines = lines(&former, &settings);
+    let lines = lines(&old, &settings);
     Ok(Some((settings, lines)))
 }
 
 /// Returns the name of the node whose primary or secondary address is `ip`.
 fn owner(state: &ClusterState, ip: IpAddr) -> Option<&str> {
-    let has = |address: &str| host_of(address).parse() == Ok(ip);
+    let has_ip = |address: &str| host_of(address).parse() == Ok(ip);
     let mut nodes = state.nodes.values();
-    let node = nodes.find(|node| has(&node.address) || node.secondary_ip == Some(ip))?;
+    let node = nodes.find(|node| has_ip(&node.address) || node.secondary_ip == Some(ip))?;
     Some(node.name.as_str())
 }
 
 /// Returns the IP version (4 or 6) of the nodes' primary addresses.
 fn ip_version(state: &ClusterState) -> u8 {
-    let settings: Option<&ClusterSettings> = state.cluster.as_ref().map(|found| &found.settings);
-    let of_address = || {
+    let settings: Option<&ClusterSettings> =
+        state.cluster.as_ref().map(|cluster| &cluster.settings);
+    let from_addresses = || {
         let is_v6 = |address: &str| host_of(address).contains(':');
         if state.nodes.values().any(|node| is_v6(&node.address)) { 6 } else { 4 }
     };
-    settings.and_then(|settings| settings.primary_ip_version).unwrap_or_else(of_address)
+    settings.and_then(|settings| settings.primary_ip_version).unwrap_or_else(from_addresses)
 }
 
 /// Describes the changes for the job log, in Ganeti's words where it has a message.
-fn lines(former: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
+fn lines(old: &MasterIpSettings, settings: &MasterIpSettings) -> Vec<String> {
     let or_none = |text: Option<String>| text.unwrap_or_else(|| "none".to_owned());
     let ip = |settings: &MasterIpSettings| or_none(settings.ip.map(|ip| ip.to_string()));
     let netdev = |settings: &MasterIpSettings| or_none(settings.netdev.clone());
     let mut lines = Vec::new();
-    if former.ip != settings.ip {
-        lines.push(format!("Changing the master IP from {} to {}", ip(former), ip(settings)));
+    if old.ip != settings.ip {
+        lines.push(format!("Changing the master IP from {} to {}", ip(old), ip(settings)));
     }
-    if former.netdev != settings.netdev {
-        let from = netdev(former);
+    if old.netdev != settings.netdev {
+        let from = netdev(old);
         let to = netdev(settings);
         lines.push(format!("Changing master_netdev from {from} to {to}"));
     }
-    if let Some(netmask) = settings.netmask.filter(|_| former.netmask != settings.netmask) {
+    if let Some(netmask) = settings.netmask.filter(|_| old.netmask != settings.netmask) {
         lines.push(format!("Changing master IP netmask to {netmask}"));
     }
     lines

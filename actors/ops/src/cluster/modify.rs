@@ -67,15 +67,15 @@ impl LogicalUnit for ClusterSetParams {
             return refuse(&format!("{field} is 0, it must be at least 1"));
         }
         settings::check_images(self)?;
-        let named = self.default_iallocator.as_ref().filter(|name| !name.is_empty());
-        check_name("default_iallocator", named)
+        let allocator = self.default_iallocator.as_ref().filter(|name| !name.is_empty());
+        check_name("default_iallocator", allocator)
     }
 
     /// Only a change of the candidate pool size locks the nodes. Unlike in Ganeti, that lock is
     /// exclusive, because two concurrent jobs would both fill the pool.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        let fills = self.candidate_pool_size.is_some();
-        let nodes = fills.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive));
+        let resizes_pool = self.candidate_pool_size.is_some();
+        let nodes = resizes_pool.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive));
         // No job may be creating an instance that uses what is being disabled.
         let disables = self.enabled_hypervisors.is_some() || self.enabled_disk_templates.is_some();
         let instances = disables.then(|| (LockName::set(LockLevel::Instance), LockMode::Shared));
@@ -108,10 +108,10 @@ impl LogicalUnit for ClusterSetParams {
         if let Some(size) = self.candidate_pool_size {
             promoted = Promoted::to_size(state, size, &BTreeSet::new());
             lines.extend(promoted.line());
-            let now = state.pool_without(&BTreeSet::new()).now;
-            if promoted.is_empty() && now > size as usize {
+            let current = state.pool_without(&BTreeSet::new()).now;
+            if promoted.is_empty() && current > size as usize {
                 lines.push(format!(
-                    " - INFO: Note: more nodes are candidates ({now}) than desired ({size})"
+                    " - INFO: Note: more nodes are candidates ({current}) than desired ({size})"
                 ));
             }
         }
@@ -153,7 +153,7 @@ impl LogicalUnit for ClusterSetParams {
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let submits = plan.others.iter().any(|it| matches!(it, ConfigDelta::JobsSubmit(_)));
+        let submits = plan.others.iter().any(|delta| matches!(delta, ConfigDelta::JobsSubmit(_)));
         Ok(submits.then(SubmittedJobs::default))
     }
 }

@@ -41,7 +41,8 @@ impl Inquiry for Query {
             state,
             Some(&info),
             Resource::Cluster,
-            (&self.fields, &[]),
+            &self.fields,
+            &[],
         )?;
         Ok(gantry_model::compat::table(table))
     }

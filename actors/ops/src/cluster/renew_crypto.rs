@@ -86,8 +86,8 @@ impl LogicalUnit for ClusterRenewCrypto {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let master = crate::master(state)?.uuid;
-        let wanted = self.cluster_certificate.then_some((master, FactQuery::NewAuthority));
-        Ok(wanted.into_iter().collect())
+        let query = self.cluster_certificate.then_some((master, FactQuery::NewAuthority));
+        Ok(query.into_iter().collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -120,19 +120,19 @@ impl LogicalUnit for ClusterRenewCrypto {
         };
         let mut steps = vec![add_authority(plan, successor, secret)];
         let both = format!("{}{}", plan.signing.certificate, successor.certificate);
-        let everybody = std::iter::once(&plan.master).chain(&plan.nodes);
-        steps.extend(everybody.map(|node| believe(plan, node, &both, "both authorities")));
+        let online_nodes = std::iter::once(&plan.master).chain(&plan.nodes);
+        steps.extend(online_nodes.map(|node| believe(plan, node, &both, "both authorities")));
         steps.push(switch(plan, successor));
         steps.extend(renewals(plan, successor));
-        let left_behind = not_renewed(plan, done);
-        steps.push(retire(plan, &left_behind));
+        let pending = not_renewed(plan, done);
+        steps.push(retire(plan, &pending));
         let renewed = std::iter::once(&plan.master)
             .chain(&plan.nodes)
-            .filter(|node| !left_behind.contains(&node.uuid));
-        let alone = &successor.certificate;
+            .filter(|node| !pending.contains(&node.uuid));
+        let new_only = &successor.certificate;
         steps.extend(renewed.map(|node| {
             // The old CA is retired, so nothing can be rolled back any more.
-            let step = believe(plan, node, alone, "only the new authority");
+            let step = believe(plan, node, new_only, "only the new authority");
             step.may_fail().undone_by(None)
         }));
         steps
@@ -182,13 +182,13 @@ fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret
     let secret = secret.clone();
     let fingerprint = successor.fingerprint.clone();
     let offline: Vec<&str> = plan.offline.iter().map(|node| node.name.as_str()).collect();
-    let left_out = match offline.as_slice() {
+    let offline_note = match offline.as_slice() {
         [] => String::new(),
         names => format!(" (offline, will renew when they are back: {})", names.join(", ")),
     };
     Step::new("add the new authority", trust(TrustChange::AuthorityAdd { authority, secret }))
         .undone_by(trust(TrustChange::AuthorityDrop { fingerprint }))
-        .says(format!("* replacing the cluster's authority{left_out}\n{NEW_KEY}"))
+        .says(format!("* replacing the cluster's authority{offline_note}\n{NEW_KEY}"))
 }
 
 fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
@@ -226,8 +226,8 @@ fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
                 && matches!(record.result, Some(StepResult::Done(_)))
         })
     };
-    let asked = plan.nodes.iter().filter(|node| !has_renewed(node));
-    asked.chain(&plan.offline).map(|node| node.uuid).collect()
+    let unconfirmed = plan.nodes.iter().filter(|node| !has_renewed(node));
+    unconfirmed.chain(&plan.offline).map(|node| node.uuid).collect()
 }
 
 fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
@@ -246,8 +246,8 @@ fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
             names.join(", ")
         ),
     };
-    let act = trust(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
-    Step::new("retire the old authority", act).settles().says(line)
+    let action = trust(TrustChange::AuthorityRetire { fingerprint, pending: pending.clone() });
+    Step::new("retire the old authority", action).settles().says(line)
 }
 
 #[cfg(test)]

@@ -35,9 +35,13 @@ fn instances<'a>(
     op: &ClusterRepairDiskSizes,
     state: &'a ClusterState,
 ) -> Result<Vec<&'a Arc<Instance>>, Fault> {
-    op.instances.iter().try_for_each(|name| guest::find(state, name).map(drop))?;
-    let is_meant = |it: &&Arc<Instance>| op.instances.is_empty() || op.instances.contains(&it.name);
-    Ok(state.instances.values().filter(is_meant).collect())
+    for name in &op.instances {
+        guest::find(state, name)?;
+    }
+    let is_selected = |instance: &&Arc<Instance>| {
+        op.instances.is_empty() || op.instances.contains(&instance.name)
+    };
+    Ok(state.instances.values().filter(is_selected).collect())
 }
 
 /// Why the recorded size of a disk is left as it is.
@@ -64,14 +68,14 @@ enum SkipReason {
 fn real_size(
     state: &ClusterState,
     evidence: &Evidence,
-    of: &Instance,
+    instance: &Instance,
     disk: &Disk,
 ) -> Result<MiB, SkipReason> {
     if disk.growth.is_some() {
         return Err(SkipReason::Growing);
     }
     let mut sizes = Vec::new();
-    for uuid in of.nodes() {
+    for uuid in instance.nodes() {
         let node = state.name_of_node(uuid);
         let Some(examined) = evidence.examined.get(&uuid) else {
             return Err(SkipReason::NodeOffline { node });
@@ -89,12 +93,15 @@ fn real_size(
             }
         });
     }
-    let least = sizes.iter().copied().min().unwrap_or(disk.size);
-    match disk.template().is_mirrored() {
-        // A replicated disk is no larger than it was set up, whatever its volumes have.
-        true if least >= disk.size => Ok(disk.size),
-        true if sizes.iter().any(|size| *size != least) => Err(SkipReason::ReplicasDiffer),
-        _ => Ok(least),
+    let smallest = sizes.iter().copied().min().unwrap_or(disk.size);
+    let is_mirrored = disk.template().is_mirrored();
+    if is_mirrored && smallest >= disk.size {
+        // A mirrored disk has the size it was set up with, even if its volumes are larger.
+        Ok(disk.size)
+    } else if is_mirrored && sizes.iter().any(|size| *size != smallest) {
+        Err(SkipReason::ReplicasDiffer)
+    } else {
+        Ok(smallest)
     }
 }
 
@@ -103,26 +110,29 @@ impl LogicalUnit for ClusterRepairDiskSizes {
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         instances(self, state)?;
-        let all = self.instances.is_empty().then(|| LockName::set(LockLevel::Instance));
-        let names = self.instances.iter().map(LockName::instance).chain(all);
+        let all_instances = self.instances.is_empty().then(|| LockName::set(LockLevel::Instance));
+        let names = self.instances.iter().map(LockName::instance).chain(all_instances);
         Ok(one_stage(names.map(|name| (name, LockMode::Exclusive))))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let mut all = BTreeMap::<NodeUuid, Checkup>::new();
+        let mut checks = BTreeMap::<NodeUuid, Checkup>::new();
         let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
         for instance in instances(self, state)? {
             for node in instance.nodes().filter(is_online) {
                 // Looking up a provider's disk attaches it, so do that only for named instances.
-                let is_wanted = |disk: &Volume| {
+                let should_examine = |disk: &Volume| {
                     disk.template().features().lookup != Lookup::Attach
                         || !self.instances.is_empty()
                 };
-                let disks = instance.volumes(node).into_iter().filter(is_wanted);
-                all.entry(node).or_default().disks.extend(disks);
+                let disks = instance.volumes(node).into_iter().filter(should_examine);
+                checks.entry(node).or_default().disks.extend(disks);
             }
         }
-        Ok(all.into_iter().map(|(node, it)| (node, FactQuery::Checkup(Box::new(it)))).collect())
+        Ok(checks
+            .into_iter()
+            .map(|(node, check)| (node, FactQuery::Checkup(Box::new(check))))
+            .collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -163,8 +173,8 @@ impl LogicalUnit for ClusterRepairDiskSizes {
                             },
                         });
                     }
-                    Err(why) => {
-                        plan.lines.push(format!(" - WARNING: {} is skipped: {why}", subject()));
+                    Err(reason) => {
+                        plan.lines.push(format!(" - WARNING: {} is skipped: {reason}", subject()));
                     }
                 }
             }

@@ -11,7 +11,7 @@ use crate::wrong_input;
 impl Inquiry for TagsSearch {
     fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let pattern = gantry_model::query::Pattern::new(&self.pattern).map_err(wrong_input)?;
-        let found = gantry_engine::query::search_tags(state, &pattern).into_iter();
-        Ok(found.map(|found| TagMatch { path: found.path, tag: found.tag }).collect())
+        let hits = gantry_engine::query::search_tags(state, &pattern).into_iter();
+        Ok(hits.map(|hit| TagMatch { path: hit.path, tag: hit.tag }).collect())
     }
 }

@@ -90,7 +90,7 @@ impl LogicalUnit for ClusterVerifyGroup {
             env.set(format!("NODE_TAGS_{}", node.name), node.tags.join(" "))
         });
         let hook = Hook::on(HOOK, HookObject::Cluster, online_nodes(self, state)?);
-        let hooks = hooks::as_own_steps((&self.clone().into(), &hook), env, state, facts);
+        let hooks = hooks::as_own_steps(&self.clone().into(), &hook, env, state, facts);
         Ok(Plan { lines, is_good: part.is_good(), hooks })
     }
 

@@ -35,7 +35,10 @@ impl LogicalUnit for GroupAssignNodes {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        self.nodes.first().map(drop).ok_or_else(|| wrong_input("nodes: no node is given"))
+        if self.nodes.is_empty() {
+            return Err(wrong_input("nodes: no node is given"));
+        }
+        Ok(())
     }
 
     /// Locks all groups, because the nodes' current groups could change before the locks are held.
@@ -49,14 +52,17 @@ impl LogicalUnit for GroupAssignNodes {
         let mut nodes = named(self, state)?;
         nodes.retain(|node| state.group_of(*node) != Some(group.uuid));
         let defaults = Defaults { cluster: guest::cluster(state)?, group: Some(group) };
-        let mut moving = state.instances.values().filter(|it| nodes.contains(&it.primary));
-        moving.try_for_each(|instance| check_networks(state, defaults, instance))?;
-        let after =
+        for instance in state.instances.values() {
+            if nodes.contains(&instance.primary) {
+                check_networks(state, defaults, instance)?;
+            }
+        }
+        let new_group_of =
             |node| if nodes.contains(&node) { Some(group.uuid) } else { state.group_of(node) };
-        let split = state.instances.values().filter(|it| {
-            it.secondary.is_some_and(|other| {
-                state.group_of(it.primary) == state.group_of(other)
-                    && after(it.primary) != after(other)
+        let split = state.instances.values().filter(|instance| {
+            instance.secondary.is_some_and(|secondary| {
+                state.group_of(instance.primary) == state.group_of(secondary)
+                    && new_group_of(instance.primary) != new_group_of(secondary)
             })
         });
         let warning = match some_names(split.map(|instance| &instance.name)) {
@@ -72,9 +78,12 @@ impl LogicalUnit for GroupAssignNodes {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        if plan.nodes.is_empty() {
+            return Vec::new();
+        }
         let assign = |node: &NodeUuid| ConfigDelta::NodeAssign { node: *node, group: plan.group };
-        let act = Act::Config(plan.nodes.iter().map(assign).collect());
-        let step = Step::new(format!("assign nodes to group {}", self.group_name), act);
-        (!plan.nodes.is_empty()).then(|| step.says_if(plan.warning.clone())).into_iter().collect()
+        let action = Act::Config(plan.nodes.iter().map(assign).collect());
+        let step = Step::new(format!("assign nodes to group {}", self.group_name), action);
+        vec![step.says_if(plan.warning.clone())]
     }
 }

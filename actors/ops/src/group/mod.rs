@@ -26,8 +26,9 @@ use crate::steps::parameters::{
 /// # Errors
 /// `UnknownEntity` if the group does not exist.
 pub(super) fn find<'a>(state: &'a ClusterState, name: &GroupName) -> Result<&'a NodeGroup, Fault> {
-    let named = |fault: Fault| Fault::new(fault.code, format!("group_name: {}", fault.message));
-    state.find_group(name).map(AsRef::as_ref).map_err(named)
+    let add_field_name =
+        |fault: Fault| Fault::new(fault.code, format!("group_name: {}", fault.message));
+    state.find_group(name).map(AsRef::as_ref).map_err(add_field_name)
 }
 
 /// Locks the group exclusively.
@@ -51,23 +52,27 @@ pub(super) fn check_new_name(field: &str, name: &str) -> Result<(), Fault> {
 fn changed(
     op: &GroupSetParams,
     cluster: &Cluster,
-    mut own: GroupSettings,
+    mut settings: GroupSettings,
 ) -> Result<GroupSettings, Fault> {
-    own.alloc_policy = op.alloc_policy.unwrap_or(own.alloc_policy);
-    change_ndparams(&mut own.ndparams, op.ndparams.as_ref())?;
-    change_diskparams(&mut own.diskparams, op.diskparams.as_ref())?;
-    let given = (op.hv_state.as_ref(), op.disk_state.as_ref());
-    change_states((&mut own.hv_state, &mut own.disk_state), given)?;
+    settings.alloc_policy = op.alloc_policy.unwrap_or(settings.alloc_policy);
+    change_ndparams(&mut settings.ndparams, op.ndparams.as_ref())?;
+    change_diskparams(&mut settings.diskparams, op.diskparams.as_ref())?;
+    change_states(
+        &mut settings.hv_state,
+        &mut settings.disk_state,
+        op.hv_state.as_ref(),
+        op.disk_state.as_ref(),
+    )?;
     if let Some(change) = op.ipolicy.clone() {
-        own.policy = change.over(own.policy);
-        check_templates(cluster, own.policy.disk_templates.as_deref().unwrap_or_default())?;
-        match own.policy.limits_over(&cluster.policy).check() {
+        settings.policy = change.over(settings.policy);
+        check_templates(cluster, settings.policy.disk_templates.as_deref().unwrap_or_default())?;
+        match settings.policy.limits_over(&cluster.policy).check() {
             // The standard instance spec belongs to the cluster and need not fit every group.
             Ok(()) | Err(PolicyError::Standard) => {}
             Err(error) => return Err(wrong_input(format!("ipolicy: {error}"))),
         }
     }
-    Ok(own)
+    Ok(settings)
 }
 
 #[cfg(test)]

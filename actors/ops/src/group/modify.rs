@@ -43,9 +43,10 @@ impl LogicalUnit for GroupSetParams {
         let cluster = guest::cluster(state)?;
         let group = super::find(state, &self.group_name)?;
         let settings = super::changed(self, cluster, group.settings.clone())?;
-        let [old, new] =
-            [&group.settings, &settings].map(|it| it.policy.limits_over(&cluster.policy));
-        let instances = state.instances_in(group.uuid).map(|it| (it.as_ref(), &old, &new));
+        let old = group.settings.policy.limits_over(&cluster.policy);
+        let new = settings.policy.limits_over(&cluster.policy);
+        let instances =
+            state.instances_in(group.uuid).map(|instance| (instance.as_ref(), &old, &new));
         let warning = newly_violating(instances, cluster);
         Ok(Plan { group: NodeGroup { settings, ..group.clone() }, warning })
     }
@@ -69,22 +70,26 @@ impl LogicalUnit for GroupSetParams {
 
     /// Returns the name and new value of each changed parameter.
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let own = &plan.group.settings;
-        let all = [
+        let settings = &plan.group.settings;
+        let values = [
             ("alloc_policy", self.alloc_policy.map(|policy| policy.as_str().to_owned())),
             (
                 "ndparams",
-                self.ndparams.as_ref().map(|_| json!(own.ndparams.to_texts()).to_string()),
+                self.ndparams.as_ref().map(|_| json!(settings.ndparams.to_texts()).to_string()),
             ),
             (
                 "diskparams",
-                self.diskparams.as_ref().map(|_| json!(own.diskparams.to_texts()).to_string()),
+                self.diskparams.as_ref().map(|_| json!(settings.diskparams.to_texts()).to_string()),
             ),
-            ("hv_state", self.hv_state.as_ref().map(|_| json!(own.hv_state).to_string())),
-            ("disk_state", self.disk_state.as_ref().map(|_| json!(own.disk_state).to_string())),
-            ("ipolicy", self.ipolicy.as_ref().map(|_| json!(own.policy).to_string())),
+            ("hv_state", self.hv_state.as_ref().map(|_| json!(settings.hv_state).to_string())),
+            (
+                "disk_state",
+                self.disk_state.as_ref().map(|_| json!(settings.disk_state).to_string()),
+            ),
+            ("ipolicy", self.ipolicy.as_ref().map(|_| json!(settings.policy).to_string())),
         ];
-        let changes = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let changes =
+            values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
         Ok(changes.map(ParameterChange::from).collect())
     }
 }

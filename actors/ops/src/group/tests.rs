@@ -16,37 +16,39 @@ fn modify(group: &str, mut fields: Value) -> OpCode {
 // covers: O53 P3
 #[test]
 fn the_policy_of_a_group_applies_to_its_nodes_until_it_is_reset() {
-    let mut rig = with_rack(Rig::new());
+    let mut fixture = with_rack(Rig::new());
     let on_node3 = || InstanceCreate { pnode: Some(node_name(3)), ..create() };
-    rig.run(modify("rack2", json!({ "ipolicy": { "disk-templates": ["diskless"] } })));
-    assert_eq!(rig.refusal(on_node3()).0, FaultCode::PolicyViolation);
-    rig.check(&create().into()).expect("the other group allows it");
-    rig.run(modify("rack2", json!({ "ipolicy": { "disk-templates": "default" } })));
-    rig.run(on_node3());
+    fixture.run(modify("rack2", json!({ "ipolicy": { "disk-templates": ["diskless"] } })));
+    assert_eq!(fixture.refusal(on_node3()).0, FaultCode::PolicyViolation);
+    fixture.check(&create().into()).expect("the other group allows it");
+    fixture.run(modify("rack2", json!({ "ipolicy": { "disk-templates": "default" } })));
+    fixture.run(on_node3());
 }
 
 // covers: P21
 #[test]
 fn the_allocator_follows_the_allocation_policy_and_the_named_group() {
-    let placed = |policy: &str, group: Option<&str>| {
-        let mut rig = with_rack(Rig::new());
-        rig.run(modify("default", json!({ "alloc_policy": policy })));
+    let lands_on_node3 = |policy: &str, group: Option<&str>| {
+        let mut fixture = with_rack(Rig::new());
+        fixture.run(modify("default", json!({ "alloc_policy": policy })));
         let group_name = group.map(|name| name.parse().expect("valid"));
-        rig.run(InstanceCreate { group_name, ..somewhere(create()) });
-        rig.instance().primary == node_id(3)
+        fixture.run(InstanceCreate { group_name, ..somewhere(create()) });
+        fixture.instance().primary == node_id(3)
     };
-    assert!(placed("unallocable", None) && placed("last_resort", None));
-    assert!(placed("preferred", Some("rack2")) && !placed("preferred", Some("default")));
+    assert!(lands_on_node3("unallocable", None) && lands_on_node3("last_resort", None));
+    assert!(
+        lands_on_node3("preferred", Some("rack2")) && !lands_on_node3("preferred", Some("default"))
+    );
 }
 
 // covers: O52
 #[test]
 fn a_mirrored_instance_is_split_between_groups_only_by_force() {
-    let mut rig = with_mirrored();
-    rig.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
-    assert!(rig.refusal(assign("rack2", &["node3"])).1.ends_with("not given: web1"));
-    rig.check(&assign("rack2", &["node2", "node3"])).expect("both move");
-    rig.run(op(
+    let mut fixture = with_mirrored();
+    fixture.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
+    assert!(fixture.refusal(assign("rack2", &["node3"])).1.ends_with("not given: web1"));
+    fixture.check(&assign("rack2", &["node2", "node3"])).expect("both move");
+    fixture.run(op(
         "GROUP_ASSIGN_NODES",
         json!({ "group_name": "rack2", "nodes": ["node3"], "force": true }),
     ));
@@ -63,7 +65,7 @@ fn a_group_with_nodes_is_not_removed() {
 // covers: O51
 #[test]
 fn a_wrong_parameter_is_refused_with_its_name() {
-    for (fields, named) in [
+    for (fields, expected) in [
         (json!({ "ndparams": { "ssh_port": "0" } }), "ndparams: ssh_port must be"),
         (json!({ "ndparams": { "port": "1" } }), "ndparams: unknown parameter \"port\""),
         (json!({ "diskparams": { "lvm": {} } }), "diskparams: unknown disk template"),
@@ -73,6 +75,6 @@ fn a_wrong_parameter_is_refused_with_its_name() {
         ),
     ] {
         let (code, text) = Rig::new().refusal(modify("default", fields));
-        assert!(code == FaultCode::WrongInput && text.contains(named), "{text}");
+        assert!(code == FaultCode::WrongInput && text.contains(expected), "{text}");
     }
 }

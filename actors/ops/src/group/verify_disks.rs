@@ -37,8 +37,8 @@ impl LogicalUnit for GroupVerifyDisks {
         let mut inactive = Vec::new();
         let mut missing = BTreeMap::new();
         for (node, examined) in &evidence.examined {
-            if let Some(why) = examined.failure() {
-                node_errors.insert(state.name_of_node(*node), why.to_owned());
+            if let Some(reason) = examined.failure() {
+                node_errors.insert(state.name_of_node(*node), reason.to_owned());
             }
         }
         let cut_off = cut_off_instances(state, &evidence.picture);
@@ -57,8 +57,8 @@ impl LogicalUnit for GroupVerifyDisks {
                                 volume: disk.location.to_string(),
                             });
                         }
-                        Some(DiskDefect::Unknown(why)) => {
-                            node_errors.entry(state.name_of_node(node)).or_insert(why.clone());
+                        Some(DiskDefect::Unknown(reason)) => {
+                            node_errors.entry(state.name_of_node(node)).or_insert(reason.clone());
                         }
                         Some(DiskDefect::Size(_)) | None => {}
                     }

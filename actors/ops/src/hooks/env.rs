@@ -51,8 +51,8 @@ impl HookEnv {
 
     /// Adds the variables of a network, with `prefix` before each name.
     pub(crate) fn with_network(self, prefix: &str, network: &Network) -> Self {
-        let all = network.variables().into_iter();
-        all.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
+        let variables = network.variables().into_iter();
+        variables.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
     }
 
     /// Sets a variable to `True` or `False`.
@@ -61,8 +61,8 @@ impl HookEnv {
     }
 
     /// Sets a variable to `True`, `False` or `None`.
-    pub(crate) fn choice(self, name: &str, choice: Option<bool>) -> Self {
-        let word = match choice {
+    pub(crate) fn choice(self, name: &str, flag: Option<bool>) -> Self {
+        let word = match flag {
             Some(true) => "True",
             Some(false) => "False",
             None => "None",
@@ -130,8 +130,8 @@ impl HookEnv {
             .set(name("MODE"), params.mode)
             .set(name("LINK"), &params.link)
             .set(name("VLAN"), &params.vlan);
-        if let Some(given) = &nic.name {
-            env = env.set(name("NAME"), given);
+        if let Some(nic_name) = &nic.name {
+            env = env.set(name("NAME"), nic_name);
         }
         match params.mode {
             NicMode::Bridged | NicMode::Openvswitch => env.set(name("BRIDGE"), &params.link),
@@ -146,8 +146,8 @@ impl HookEnv {
             .set(name("SIZE"), disk.size.0)
             .set(name("MODE"), disk.mode.as_str())
             .set(name("DEV_TYPE"), disk.template());
-        if let Some(given) = &disk.name {
-            env = env.set(name("NAME"), given);
+        if let Some(disk_name) = &disk.name {
+            env = env.set(name("NAME"), disk_name);
         }
         for (part, value) in disk.location.id() {
             env = env.set(name(part), value);

@@ -16,20 +16,20 @@ use crate::samples;
 
 /// Summarizes steps as `DIRECTORY NODE` for each hook run, and one `-` for the opcode's own steps.
 fn course(steps: &[StepRecord]) -> Vec<String> {
-    let mut course: Vec<String> = Vec::new();
+    let mut summary: Vec<String> = Vec::new();
     for record in steps {
-        let said = match run_of(&record.step) {
+        let entry = match run_of(&record.step) {
             Some((node, call)) => {
                 let number = (1..10).find(|number| node_id(*number) == node).expect("a node");
                 format!("{} {number}", call.phase.directory(&call.hook))
             }
             None => "-".to_owned(),
         };
-        if course.last() != Some(&said) || said != "-" {
-            course.push(said);
+        if summary.last() != Some(&entry) || entry != "-" {
+            summary.push(entry);
         }
     }
-    course
+    summary
 }
 
 fn run_of(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
@@ -40,28 +40,28 @@ fn run_of(step: &Step) -> Option<(NodeUuid, &NodeRunHooks)> {
     }
 }
 
-fn with_scripts(rig: Rig) -> Rig {
-    Rig { scripts: samples::scripts(), ..rig }
+fn with_scripts(fixture: Rig) -> Rig {
+    Rig { scripts: samples::scripts(), ..fixture }
 }
 
-fn planned(rig: &Rig, op: impl Into<OpCode>) -> (OpCode, PlanRecord) {
+fn planned(fixture: &Rig, op: impl Into<OpCode>) -> (OpCode, PlanRecord) {
     let op = op.into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     (op, plan)
 }
 
-fn course_of(rig: Rig, op: impl Into<OpCode>) -> Vec<String> {
-    let (op, plan) = planned(&with_scripts(rig), op);
+fn course_of(fixture: Rig, op: impl Into<OpCode>) -> Vec<String> {
+    let (op, plan) = planned(&with_scripts(fixture), op);
     course(&journal(&op, &plan).0)
 }
 
 /// Returns the environment of the scripts in `directory`.
-fn told(rig: &Rig, op: impl Into<OpCode>, directory: &str) -> BTreeMap<String, String> {
-    let (op, plan) = planned(rig, op);
+fn told(fixture: &Rig, op: impl Into<OpCode>, directory: &str) -> BTreeMap<String, String> {
+    let (op, plan) = planned(fixture, op);
     let (steps, _) = journal(&op, &plan);
     let calls = steps.iter().filter_map(|record| Some(run_of(&record.step)?.1));
-    let mut fitting = calls.filter(|call| call.phase.directory(&call.hook) == directory);
-    fitting.next().expect("it runs").env.clone()
+    let mut matching = calls.filter(|call| call.phase.directory(&call.hook) == directory);
+    matching.next().expect("it runs").env.clone()
 }
 
 // covers: X119 X103 X125 Q3 Q6 Q7
@@ -91,19 +91,19 @@ fn scripts_run_around_the_steps_of_the_unit_where_ganeti_runs_them() {
 
 // covers: X108
 #[test]
-fn a_group_tells_its_nodes_both_of_its_names() {
-    let course = course_of(Rig::new(), samples::rename_group());
+fn group_rename_scripts_get_the_old_and_the_new_name() {
+    let order = course_of(Rig::new(), samples::rename_group());
     let nodes = [1, 2, 3].map(|node| format!("group-rename-pre.d {node}"));
-    assert_eq!(course[..3], nodes);
+    assert_eq!(order[..3], nodes);
     let env = told(&with_scripts(Rig::new()), samples::rename_group(), "group-rename-post.d");
-    let said = ["OBJECT_TYPE", "OP_TARGET", "OLD_NAME", "NEW_NAME"];
-    let said = said.map(|word| env[&format!("GANETI_{word}")].as_str());
-    assert_eq!(said, ["GROUP", "default", "default", "rack1"]);
+    let names = ["OBJECT_TYPE", "OP_TARGET", "OLD_NAME", "NEW_NAME"];
+    let values = names.map(|name| env[&format!("GANETI_{name}")].as_str());
+    assert_eq!(values, ["GROUP", "default", "default", "rack1"]);
 }
 
 // covers: X102
 #[test]
-fn what_leaves_the_cluster_runs_its_scripts_before_it_does() {
+fn a_leaving_node_runs_its_post_scripts_before_it_leaves() {
     let remove = [
         "node-remove-pre.d 1",
         "node-remove-pre.d 2",
@@ -120,104 +120,106 @@ fn what_leaves_the_cluster_runs_its_scripts_before_it_does() {
 
 // covers: X123 X124
 #[test]
-fn a_move_is_told_in_the_same_words_before_and_after() {
-    let rig = with_scripts(samples::with_mirrored());
-    let failover = course_of(rig.clone(), samples::failover());
+fn pre_and_post_scripts_of_a_migration_get_the_same_node_variables() {
+    let fixture = with_scripts(samples::with_mirrored());
+    let failover = course_of(fixture.clone(), samples::failover());
     assert_eq!(failover[..3], ["instance-failover-pre.d 1", "instance-failover-pre.d 3", "-"]);
     assert_eq!(failover[4..6], ["instance-failover-post.d 2", "instance-failover-post.d 3"]);
     for phase in ["pre", "post"] {
-        let env = told(&rig, samples::migrate(), &format!("instance-migrate-{phase}.d"));
-        let words = ["OLD_PRIMARY", "NEW_PRIMARY", "OLD_SECONDARY", "NEW_SECONDARY"];
-        let said = words.map(|word| env[&format!("GANETI_{word}")].as_str());
-        assert_eq!(said, ["node2", "node3", "node3", "node2"]);
+        let env = told(&fixture, samples::migrate(), &format!("instance-migrate-{phase}.d"));
+        let names = ["OLD_PRIMARY", "NEW_PRIMARY", "OLD_SECONDARY", "NEW_SECONDARY"];
+        let values = names.map(|name| env[&format!("GANETI_{name}")].as_str());
+        assert_eq!(values, ["node2", "node3", "node3", "node2"]);
         assert_eq!(env["GANETI_INSTANCE_PRIMARY"], "node2");
         assert_eq!(env["GANETI_MIGRATE_LIVE"], "True");
     }
-    let after = told(&rig, samples::migrate(), "instance-migrate-post.d");
+    let after = told(&fixture, samples::migrate(), "instance-migrate-post.d");
     assert_eq!(after["GANETI_POST_INSTANCE_PRIMARY"], "node3");
     assert_eq!(after["GANETI_POST_INSTANCE_SECONDARIES"], "node2");
 }
 
 // covers: X98
 #[test]
-fn who_has_no_scripts_pays_nothing_and_neither_does_who_does_not_answer() {
+fn nodes_without_scripts_and_unreachable_nodes_get_no_hook_steps() {
     let (_, plan) = planned(&Rig::with_instance(), samples::startup());
     assert_eq!(plan.hooks, None);
-    let rig = with_scripts(Rig::with_instance());
+    let fixture = with_scripts(Rig::with_instance());
     let op = samples::startup().into();
-    let mut facts = rig.facts(&op).expect("facts");
+    let mut facts = fixture.facts(&op).expect("facts");
     for (node, query, fact) in &mut facts.answers {
         if *node == node_id(2) && matches!(query, FactQuery::Hooks { .. }) {
             *fact = Fact::Unreachable { reason: "it is off".into() };
         }
     }
-    let plan = crate::check(&op, &rig.state, &facts).expect("not refused");
-    let course = course(&journal(&op, &plan).0);
-    assert!(course.iter().all(|run| !run.ends_with(" 2")), "{course:?}");
+    let plan = crate::check(&op, &fixture.state, &facts).expect("not refused");
+    let order = course(&journal(&op, &plan).0);
+    assert!(order.iter().all(|run| !run.ends_with(" 2")), "{order:?}");
 }
 
 // covers: X126
 #[test]
-fn scripts_are_told_which_disk_grows_by_how_much() {
-    let rig = with_scripts(samples::with_mirrored());
-    let course = course_of(samples::with_mirrored(), samples::grow());
-    assert_eq!(course[..3], [1, 2, 3].map(|node| format!("disk-grow-pre.d {node}")));
-    let before = told(&rig, samples::grow(), "disk-grow-pre.d");
-    let after = told(&rig, samples::grow(), "disk-grow-post.d");
-    let of = |env: &BTreeMap<String, String>, name: &str| env[&format!("GANETI_{name}")].clone();
+fn grow_scripts_get_the_disk_and_the_amount() {
+    let fixture = with_scripts(samples::with_mirrored());
+    let order = course_of(samples::with_mirrored(), samples::grow());
+    assert_eq!(order[..3], [1, 2, 3].map(|node| format!("disk-grow-pre.d {node}")));
+    let before = told(&fixture, samples::grow(), "disk-grow-pre.d");
+    let after = told(&fixture, samples::grow(), "disk-grow-post.d");
+    let variable =
+        |env: &BTreeMap<String, String>, name: &str| env[&format!("GANETI_{name}")].clone();
     for env in [&before, &after] {
-        let told = ["DISK", "AMOUNT", "ABSOLUTE"].map(|name| of(env, name));
-        assert_eq!(told, ["1", "1024", "False"]);
+        let values = ["DISK", "AMOUNT", "ABSOLUTE"].map(|name| variable(env, name));
+        assert_eq!(values, ["1", "1024", "False"]);
     }
-    let sizes = ["INSTANCE_DISK1_SIZE", "POST_INSTANCE_DISK1_SIZE"].map(|name| of(&after, name));
+    let sizes =
+        ["INSTANCE_DISK1_SIZE", "POST_INSTANCE_DISK1_SIZE"].map(|name| variable(&after, name));
     assert_eq!(sizes, ["512", "1536"]);
 }
 
 // covers: X98 X103
 #[test]
-fn a_node_runs_scripts_while_it_is_in_use() {
+fn a_node_runs_scripts_only_while_it_is_online() {
     let mut op = NodeSetParams { offline: Some(true), ..samples::modify_node(3) };
-    let leaves = course_of(Rig::new(), op.clone());
-    assert_eq!(leaves[..3], ["node-modify-pre.d 1", "-", "node-modify-post.d 1"]);
-    assert_eq!(leaves[3], "config-update-post.d 1");
-    let mut away = Rig::new();
-    away.change_node(3, |node| node.offline = true);
+    let going_offline = course_of(Rig::new(), op.clone());
+    assert_eq!(going_offline[..3], ["node-modify-pre.d 1", "-", "node-modify-post.d 1"]);
+    assert_eq!(going_offline[3], "config-update-post.d 1");
+    let mut with_offline_node = Rig::new();
+    with_offline_node.change_node(3, |node| node.offline = true);
     op.offline = Some(false);
-    let comes = course_of(away, op);
+    let coming_online = course_of(with_offline_node, op);
     let expected = ["node-modify-pre.d 1", "-", "node-modify-post.d 1", "node-modify-post.d 3"];
-    assert_eq!(comes[..4], expected);
+    assert_eq!(coming_online[..4], expected);
 }
 
 /// Unlike in Ganeti, the node runs no pre scripts, so it cannot veto its own demotion.
 #[test]
-fn a_node_has_no_say_in_what_is_taken_from_it() {
+fn a_node_cannot_veto_its_own_demotion() {
     let modify = || NodeSetParams { auto_promote: true, ..samples::modify_node(3) };
-    let taken = [
+    let demotions = [
         NodeSetParams { offline: Some(true), ..modify() },
         NodeSetParams { drained: Some(true), ..modify() },
         NodeSetParams { vm_capable: Some(false), ..modify() },
         NodeSetParams { master_capable: Some(false), ..modify() },
         NodeSetParams { master_candidate: Some(false), ..modify() },
     ];
-    let asked = |op: NodeSetParams| {
-        let mut rig = Rig::new();
-        rig.change_node(3, |node| node.master_candidate = true);
-        let course = course_of(rig, op);
-        course.into_iter().filter(|run| run.starts_with("node-modify-pre")).collect::<Vec<_>>()
+    let pre_runs = |op: NodeSetParams| {
+        let mut fixture = Rig::new();
+        fixture.change_node(3, |node| node.master_candidate = true);
+        let order = course_of(fixture, op);
+        order.into_iter().filter(|run| run.starts_with("node-modify-pre")).collect::<Vec<_>>()
     };
-    for op in taken {
-        assert_eq!(asked(op.clone()), ["node-modify-pre.d 1"], "{op:?}");
+    for op in demotions {
+        assert_eq!(pre_runs(op.clone()), ["node-modify-pre.d 1"], "{op:?}");
     }
-    let given = NodeSetParams { vm_capable: Some(true), ..modify() };
-    assert_eq!(asked(given), ["node-modify-pre.d 1", "node-modify-pre.d 3"]);
-    let leaves = NodeSetParams { offline: Some(true), force: true, ..modify() };
-    let facts = Rig::new().facts(&leaves.into()).expect("facts").answers;
-    assert!(facts.iter().all(|(node, _, _)| *node != node_id(3)), "it may be silent: {facts:?}");
+    let promotion = NodeSetParams { vm_capable: Some(true), ..modify() };
+    assert_eq!(pre_runs(promotion), ["node-modify-pre.d 1", "node-modify-pre.d 3"]);
+    let set_offline = NodeSetParams { offline: Some(true), force: true, ..modify() };
+    let facts = Rig::new().facts(&set_offline.into()).expect("facts").answers;
+    assert!(facts.iter().all(|(node, _, _)| *node != node_id(3)), "it may be down: {facts:?}");
 }
 
 /// No other job runs while a node is removed, so an ordinary node must not delay the removal.
 #[test]
-fn the_cluster_waits_shortly_for_scripts_of_ordinary_nodes_and_not_for_those_afterwards() {
+fn scripts_of_ordinary_nodes_get_a_short_timeout_and_post_scripts_share_the_big_lock() {
     let (op, plan) = planned(&with_scripts(Rig::new()), samples::remove_node(3));
     let steps = journal(&op, &plan).0;
     let runs = steps.iter().filter_map(|record| Some((&record.step, run_of(&record.step)?)));
@@ -230,7 +232,7 @@ fn the_cluster_waits_shortly_for_scripts_of_ordinary_nodes_and_not_for_those_aft
     }
     let start = planned(&with_scripts(Rig::with_instance()), samples::startup()).1;
     let runs = start.hooks.expect("scripts").runs;
-    assert!(runs.iter().all(|run| run.time == HOOKS_TIME), "others go on meanwhile");
+    assert!(runs.iter().all(|run| run.time == HOOKS_TIME), "other jobs keep running");
 }
 
 fn denial(node: u8) -> HookFailure {
@@ -241,7 +243,7 @@ fn denial(node: u8) -> HookFailure {
 
 // covers: Q3 C213
 #[test]
-fn who_refuses_is_named_when_all_were_asked_and_nothing_was_done() {
+fn denials_are_reported_after_all_pre_scripts_and_before_any_change() {
     let (op, plan) = planned(&with_scripts(Rig::with_instance()), samples::startup());
     let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
     let outcome = |node| NodeRunHooks::outcome(vec![denial(node)]);
@@ -256,7 +258,7 @@ fn who_refuses_is_named_when_all_were_asked_and_nothing_was_done() {
 
 // covers: X98
 #[test]
-fn a_script_that_may_have_run_has_not_agreed_and_a_node_that_is_gone_need_not() {
+fn an_unknown_outcome_is_a_denial_but_an_unreachable_node_is_not() {
     let (op, plan) = planned(&with_scripts(Rig::with_instance()), samples::startup());
     let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
     let failed = |code| Some(StepResult::Failed(Fault::new(code, "what happened")));
@@ -273,22 +275,22 @@ fn a_script_that_may_have_run_has_not_agreed_and_a_node_that_is_gone_need_not() 
 }
 
 #[test]
-fn a_change_that_a_unit_did_not_make_is_not_announced() {
+fn config_update_scripts_do_not_run_without_a_change() {
     let (op, plan) = planned(&with_scripts(Rig::with_running()), samples::reboot(RebootType::Soft));
-    let course = course(&journal(&op, &plan).0);
-    assert_eq!(course.last().map(String::as_str), Some("instance-reboot-post.d 2"));
+    let order = course(&journal(&op, &plan).0);
+    assert_eq!(order.last().map(String::as_str), Some("instance-reboot-post.d 2"));
 }
 
 // covers: X96 X97 X119 Z5
 #[test]
-fn a_start_tells_what_ganeti_tells() {
-    let mut rig = with_scripts(Rig::with_instance());
-    let mut instance = rig.instance().clone();
+fn the_environment_of_a_start_matches_ganeti() {
+    let mut fixture = with_scripts(Rig::with_instance());
+    let mut instance = fixture.instance().clone();
     instance.os = "debootstrap+default".into();
     instance.tags = vec!["blue".into(), "web".into()];
     instance.nics = vec![nic()];
-    rig.state.instances.insert(instance.uuid, instance.into());
-    let env = told(&rig, samples::startup(), "instance-start-post.d");
+    fixture.state.instances.insert(instance.uuid, instance.into());
+    let env = told(&fixture, samples::startup(), "instance-start-post.d");
     let disk = |idx: u32| {
         let path = format!("/srv/disks/web1/{idx}");
         [("DEV_TYPE", "file".to_owned()), ("DRIVER", "loop".into()), ("ID", path)]
@@ -309,12 +311,12 @@ fn a_start_tells_what_ganeti_tells() {
         let value = if name == "INSTANCE_STATUS" { "up".into() } else { value };
         expected.extend(is_of_instance.then(|| (format!("POST_{name}"), value)));
     }
-    let named = expected.into_iter().map(|(name, value)| (format!("GANETI_{name}"), value));
+    let prefixed = expected.into_iter().map(|(name, value)| (format!("GANETI_{name}"), value));
     // The remaining variables are UUIDs and hypervisor parameters.
     let is_rest = |name: &str| name.ends_with("_UUID") || name.contains("INSTANCE_HV_");
-    let (rest, said): (BTreeMap<_, _>, BTreeMap<_, _>) =
+    let (rest, actual): (BTreeMap<_, _>, BTreeMap<_, _>) =
         env.into_iter().partition(|(name, _)| is_rest(name));
-    assert_eq!(said, named.collect());
+    assert_eq!(actual, prefixed.collect());
     assert_eq!(rest["GANETI_INSTANCE_HV_migration_mode"], "live");
     assert!(rest.contains_key("GANETI_INSTANCE_DISK1_UUID"), "{rest:?}");
 }
@@ -369,7 +371,7 @@ const START: &str = "
 
 // covers: Q3 Q12
 #[test]
-fn a_refusal_is_shown_as_ganetis() {
+fn a_denial_is_shown_as_in_ganeti() {
     let record = OpRecord {
         input: samples::startup().into(),
         status: gantry_model::opcodes::JobStatus::Error,
@@ -389,7 +391,7 @@ fn a_refusal_is_shown_as_ganetis() {
 }
 
 #[test]
-fn a_unit_that_says_it_changes_nothing_does_not() {
+fn opcodes_without_updates_config_do_not_change_the_configuration() {
     for sample in samples::all() {
         let plan = sample.rig.check(&sample.op).expect("not refused");
         let (steps, _) = journal(&sample.op, &plan);
@@ -399,9 +401,9 @@ fn a_unit_that_says_it_changes_nothing_does_not() {
             Act::Config(deltas) => deltas.iter().any(is_change),
             _ => false,
         });
-        let asked = sample.rig.facts(&sample.op).expect("facts").answers;
-        let is_told = asked.iter().any(|(_, asked, _)| *asked == query(CONFIG_UPDATE));
-        let goes = matches!(sample.op, OpCode::ClusterDestroy(_));
-        assert!(is_told || goes || !changes, "{}", sample.name);
+        let answers = sample.rig.facts(&sample.op).expect("facts").answers;
+        let runs_hook = answers.iter().any(|(_, sent, _)| *sent == query(CONFIG_UPDATE));
+        let destroys_cluster = matches!(sample.op, OpCode::ClusterDestroy(_));
+        assert!(runs_hook || destroys_cluster || !changes, "{}", sample.name);
     }
 }

@@ -17,18 +17,18 @@ use super::NewImage;
 use crate::node::asked::usable;
 use crate::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
 
-fn check_place(field: &str, place: &str) -> Result<(), Fault> {
-    gantry_model::config::images::check_place(place)
+fn check_place(field: &str, location: &str) -> Result<(), Fault> {
+    gantry_model::config::images::check_place(location)
         .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
 }
 
-fn check_keyring(place: &str) -> Result<(), Fault> {
-    if is_download(place) {
+fn check_keyring(location: &str) -> Result<(), Fault> {
+    if is_download(location) {
         return Err(wrong_input(
             "keyring must be a file on the node: a downloaded one would prove nothing",
         ));
     }
-    check_place("keyring", place)
+    check_place("keyring", location)
 }
 
 fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
@@ -41,8 +41,8 @@ fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault
 /// A file must not be parsed before it is verified, and a compressed one must be unpacked first.
 fn question(op: &ImageAdd) -> Option<Question<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
-    let is_packed = [".gz", ".xz", ".zst"].iter().any(|it| op.source.ends_with(it));
-    (!has_proof && !is_packed && !is_download(&op.source)).then(|| Question::image(&op.source))
+    let is_compressed = [".gz", ".xz", ".zst"].iter().any(|suffix| op.source.ends_with(suffix));
+    (!has_proof && !is_compressed && !is_download(&op.source)).then(|| Question::image(&op.source))
 }
 
 impl LogicalUnit for ImageAdd {
@@ -61,7 +61,7 @@ impl LogicalUnit for ImageAdd {
         }
         let proofs = [&self.checksum, &self.checksums, &self.signature, &self.keyring];
         let has_proof = proofs.iter().any(|proof| proof.is_some());
-        Err(wrong_input(if self.checksum.as_deref().is_some_and(|it| !is_checksum(it)) {
+        let problem = if self.checksum.as_deref().is_some_and(|checksum| !is_checksum(checksum)) {
             "checksum must be a SHA-256 or SHA-512: 64 or 128 hexadecimal digits"
         } else if self.signature.is_some() != self.keyring.is_some() {
             "signature and keyring must be given together"
@@ -71,7 +71,8 @@ impl LogicalUnit for ImageAdd {
             "a download needs --checksum, --checksums or --signature; --no-verify accepts it anyway"
         } else {
             return Ok(());
-        }))
+        };
+        Err(wrong_input(problem))
     }
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
@@ -80,26 +81,33 @@ impl LogicalUnit for ImageAdd {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let node = node_of(self, state)?.uuid;
-        Ok(question(self).map(|it| (node, it.into())).into_iter().collect())
+        Ok(question(self).map(|query| (node, query.into())).into_iter().collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
         state.check_new_image(&self.image_name)?;
         let node = node_of(self, state)?;
-        question(self).map(|it| need(facts, node, &it)).transpose()?;
+        if let Some(query) = question(self) {
+            need(facts, node, &query)?;
+        }
         Ok((
             NewImage::on(node.uuid, &self.image_name, without_query(&self.source), facts),
             node.name.clone(),
         ))
     }
 
-    fn steps(&self, (new, node): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (new_image, node) = plan;
         let Self { source: image, checksum, checksums, signature, keyring, .. } = self.clone();
-        let downloads =
-            checksums.iter().chain(&signature).chain([&image]).any(|it| is_download(it));
+        let downloads = checksums
+            .iter()
+            .chain(&signature)
+            .chain([&image])
+            .any(|location| is_download(location));
         let source = ImageSource { image, checksum, checksums, signature, keyring };
-        let reports =
-            done.iter().filter(|it| it.answer::<NodeImage>() == Some(&ImageAnswer::Downloading));
+        let reports = done
+            .iter()
+            .filter(|record| record.answer::<NodeImage>() == Some(&ImageAnswer::Downloading));
         let download = |nth| {
             // A canceled job ends at its next report.
             let report_after = Millis(match nth {
@@ -108,7 +116,7 @@ impl LogicalUnit for ImageAdd {
                 _ => 300_000,
             });
             let action = ImageAction::Download { source: source.clone(), report_after };
-            let step = new.step("download the image", action);
+            let step = new_image.step("download the image", action);
             match nth {
                 0 => step.says(format!("Downloading to node {node}")),
                 _ => step.undone_by(None),
@@ -116,9 +124,9 @@ impl LogicalUnit for ImageAdd {
         };
         let mut steps: Vec<_> =
             (0..reports.count() + usize::from(downloads)).map(download).collect();
-        let store = new.step("store the image", ImageAction::Store { source });
-        steps.push(store.says(format!("Storing {} on node {node}", new.source)));
-        steps.push(new.add(done));
+        let store = new_image.step("store the image", ImageAction::Store { source });
+        steps.push(store.says(format!("Storing {} on node {node}", new_image.source)));
+        steps.push(new_image.add(done));
         steps
     }
 }

@@ -44,15 +44,18 @@ impl LogicalUnit for ImageCapture {
         }
         guest::not_elsewhere(state, facts, instance, None)?;
         check_finished(instance).and(check_intact(instance))?;
-        let new = NewImage::on(node.uuid, &self.image_name, &format!("instance {name}"), facts);
-        Ok((new, instance.volume(disk, node.uuid)))
+        let new_image =
+            NewImage::on(node.uuid, &self.image_name, &format!("instance {name}"), facts);
+        Ok((new_image, instance.volume(disk, node.uuid)))
     }
 
-    fn steps(&self, (new, disk): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
-        let copy = new.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
-        let copy = copy.says(format!("Copying disk 0 of {}", new.source));
-        let mut steps = Replicas::among(vec![disk.clone()], new.node).written(vec![copy]);
-        steps.push(new.add(done));
+    fn steps(&self, plan: &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (new_image, disk) = plan;
+        let copy =
+            new_image.step("copy disk 0", ImageAction::Capture { disk: Box::new(disk.clone()) });
+        let copy = copy.says(format!("Copying disk 0 of {}", new_image.source));
+        let mut steps = Replicas::among(vec![disk.clone()], new_image.node).written(vec![copy]);
+        steps.push(new_image.add(done));
         steps
     }
 }

@@ -91,7 +91,7 @@ impl NewImage {
         let content = content.unwrap_or_default();
         let name = self.name.clone();
         let source = self.source.clone();
-        let says = format!(
+        let message = format!(
             "Adding image {name}, for disks of {} or more; use it with -o image:{name}",
             content.size
         );
@@ -100,6 +100,6 @@ impl NewImage {
         let add = Act::change(ConfigDelta::Image(ImageChange::Add(Box::new(image))));
         Step::new(format!("add image {}", self.name), add)
             .settles()
-            .says_if(is_known.then_some(says))
+            .says_if(is_known.then_some(message))
     }
 }

@@ -27,7 +27,7 @@ impl LogicalUnit for ImageRemove {
 
     /// The queries only serve to find out which nodes are reachable.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::BootId))
+        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::BootId))
     }
 
     /// The configuration changes first, so that it never lists an image without copies. Then every
@@ -35,11 +35,13 @@ impl LogicalUnit for ImageRemove {
     /// Nodes with a full copy go first, because the others fetch from them.
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {
         let image = find_image(crate::steps::guest::cluster(state)?, self.image_name.as_str())?;
-        let answers = |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();
-        let (mut online, mut silent): (Vec<_>, Vec<_>) = state.nodes.values().partition(answers);
+        let is_reachable =
+            |node: &&Arc<Node>| facts.answer(node.uuid, &Question::boot_id()).is_some();
+        let (mut online, mut unreachable): (Vec<_>, Vec<_>) =
+            state.nodes.values().partition(is_reachable);
         online.sort_by_key(|node| !image.nodes.contains(&node.uuid));
-        silent.retain(|node| image.nodes.contains(&node.uuid));
-        let warning = some_names(silent.iter().map(|node| node.name.as_str())).map(|names| {
+        unreachable.retain(|node| image.nodes.contains(&node.uuid));
+        let warning = some_names(unreachable.iter().map(|node| node.name.as_str())).map(|names| {
             let file = format!("image-store/{}.raw", image.uuid);
             format!(" - WARNING: Nodes that are down keep their copy; remove {file} on {names}")
         });

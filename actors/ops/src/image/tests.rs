@@ -9,11 +9,11 @@ use crate::samples::model::op;
 use crate::steps::guest;
 
 /// Plans `first`, runs `second` before its steps, and returns the error with which `first` fails.
-fn overtaken(mut rig: Rig, first: OpCode, second: OpCode) -> String {
-    let steps = all_steps(&first, &rig.check(&first).expect("accepted"));
-    rig.seed += 1;
-    rig.run(second);
-    steps.iter().find_map(|step| rig.act(&step.act).err()).expect("it fails").message
+fn overtaken(mut fixture: Rig, first: OpCode, second: OpCode) -> String {
+    let steps = all_steps(&first, &fixture.check(&first).expect("accepted"));
+    fixture.seed += 1;
+    fixture.run(second);
+    steps.iter().find_map(|step| fixture.act(&step.act).err()).expect("it fails").message
 }
 
 fn remove() -> OpCode {
@@ -21,37 +21,39 @@ fn remove() -> OpCode {
 }
 
 #[test]
-fn of_two_images_with_one_name_only_the_first_is_added() {
+fn concurrent_adds_of_the_same_name_add_only_one_image() {
     assert!(overtaken(Rig::new(), add(), add()).contains("image debian already exists"));
 }
 
 #[test]
 fn a_creation_fails_if_its_image_is_removed_meanwhile() {
-    let why = overtaken(with_image(Rig::new()), install().into(), remove());
-    assert_eq!(why, "the image was removed meanwhile");
+    let reason = overtaken(with_image(Rig::new()), install().into(), remove());
+    assert_eq!(reason, "the image was removed meanwhile");
 }
 
 #[test]
 fn a_change_of_the_cluster_keeps_an_image_that_was_added_meanwhile() {
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     let change = op("CLUSTER_SET_PARAMS", json!({ "max_running_jobs": 3 }));
-    let steps = all_steps(&change, &rig.check(&change).expect("accepted"));
-    rig.run(add());
-    steps.iter().for_each(|step| rig.act(&step.act).expect("done"));
-    assert_eq!(rig.state.images().len(), 1);
+    let steps = all_steps(&change, &fixture.check(&change).expect("accepted"));
+    fixture.run(add());
+    for step in &steps {
+        fixture.act(&step.act).expect("done");
+    }
+    assert_eq!(fixture.state.images().len(), 1);
 }
 
 #[test]
 fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
-    let mut rig = with_image(Rig::new());
+    let mut fixture = with_image(Rig::new());
     let mut create = install();
     let defaults = json!({ "image:": { "user": "all", "dns": "192.0.2.53" } });
-    rig.run(op("CLUSTER_SET_PARAMS", json!({ "osparams": defaults })));
+    fixture.run(op("CLUSTER_SET_PARAMS", json!({ "osparams": defaults })));
     create.osparams.insert("user".into(), "own".into());
-    rig.run(create);
-    rig.run(remove());
-    let instance = guest::find(&rig.state, &web1()).expect("there");
-    let spec = guest::spec(&rig.state, instance, instance.run_epoch).expect("it can start");
+    fixture.run(create);
+    fixture.run(remove());
+    let instance = guest::find(&fixture.state, &web1()).expect("there");
+    let spec = guest::spec(&fixture.state, instance, instance.run_epoch).expect("it can start");
     let seed = spec.cloud_init.expect("it has one");
     assert_eq!((seed.user.as_deref(), seed.dns.len()), (Some("own"), 1));
 }
@@ -59,13 +61,13 @@ fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
 #[test]
 fn a_plain_image_has_a_seed_only_if_a_parameter_asks_for_one() {
     let seed_with = |parameters: serde_json::Value| {
-        let mut rig = Rig::new();
+        let mut fixture = Rig::new();
         let mut create = install();
         create.os_type = None;
         create.osparams = serde_json::from_value(parameters).expect("texts");
-        rig.run(create);
-        let instance = guest::find(&rig.state, &web1()).expect("there");
-        guest::spec(&rig.state, instance, instance.run_epoch).expect("it can start").cloud_init
+        fixture.run(create);
+        let instance = guest::find(&fixture.state, &web1()).expect("there");
+        guest::spec(&fixture.state, instance, instance.run_epoch).expect("it can start").cloud_init
     };
     let key = "ssh-ed25519 AAAAC3 ann";
     assert_eq!(seed_with(json!({ "os-image": "/srv/a.img" })), None);

@@ -33,7 +33,7 @@ pub struct Plan {
 }
 
 fn needs_nodes(op: &InstanceMultiAlloc) -> bool {
-    op.instances.iter().any(|one| one.pnode.is_none())
+    op.instances.iter().any(|create| create.pnode.is_none())
 }
 
 fn choice<'a>(
@@ -42,7 +42,9 @@ fn choice<'a>(
     facts: &'a Facts,
 ) -> Result<Choice<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    op.instances.iter().try_for_each(|one| allocator::eligible(one, state).map(drop))?;
+    for create in &op.instances {
+        allocator::eligible(create, state)?;
+    }
     let mut nodes = takers(state);
     nodes.retain(|node| facts.answer(node.uuid, &Question::node()).is_some());
     let fit = nodes.iter().map(|node| node.name.to_string()).collect();
@@ -50,7 +52,7 @@ fn choice<'a>(
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Many(&op.instances), fit })
 }
 
-fn check_one(op: &InstanceCreate, chooses: bool) -> Result<(), Fault> {
+fn check_one(op: &InstanceCreate, needs_placement: bool) -> Result<(), Fault> {
     if op.iallocator.is_some() {
         return Err(wrong_input("iallocator can only be given for the whole batch"));
     }
@@ -60,7 +62,7 @@ fn check_one(op: &InstanceCreate, chooses: bool) -> Result<(), Fault> {
     if op.mode != gantry_model::opcodes::CreateMode::Create {
         return Err(wrong_input("mode: a batch cannot import"));
     }
-    if chooses && op.pnode.is_some() {
+    if needs_placement && op.pnode.is_some() {
         return Err(wrong_input("either all instances name their nodes, or none does"));
     }
     op.arguments()
@@ -71,21 +73,22 @@ impl LogicalUnit for InstanceMultiAlloc {
     const UPDATES_CONFIG: bool = false;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let chooses = needs_nodes(self);
+        let needs_placement = needs_nodes(self);
         let n_instances = self.instances.len();
-        if n_instances == 0 || n_instances > if chooses { PLACED_MAX } else { INSTANCES_MAX } {
+        let limit = if needs_placement { PLACED_MAX } else { INSTANCES_MAX };
+        if n_instances == 0 || n_instances > limit {
             return Err(wrong_input(format!(
                 "instances: a batch has 1 to {PLACED_MAX} instances, or up to {INSTANCES_MAX} if \
                  they name their nodes; this one has {n_instances}"
             )));
         }
         let mut names = BTreeSet::new();
-        for one in &self.instances {
-            let name = &one.instance_name;
+        for create in &self.instances {
+            let name = &create.instance_name;
             if !names.insert(name) {
                 return Err(wrong_input(format!("instances: {name} is given twice")));
             }
-            check_one(one, chooses).map_err(|fault| Fault {
+            check_one(create, needs_placement).map_err(|fault| Fault {
                 message: format!("instance {name}: {}", fault.message),
                 ..fault
             })?;
@@ -114,33 +117,34 @@ impl LogicalUnit for InstanceMultiAlloc {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let names = self.instances.iter().map(|one| &one.instance_name);
-        if let Some(names) = some_names(names.filter(|it| state.instance_by_name(it).is_some())) {
+        let names = self.instances.iter().map(|create| &create.instance_name);
+        if let Some(names) = some_names(names.filter(|name| state.instance_by_name(name).is_some()))
+        {
             let text = format!("these instances are already in the cluster: {names}");
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let places = needs_nodes(self).then(|| choice(self, state, facts)?.choose_all());
-        let places = places.transpose()?;
+        let placements = needs_nodes(self).then(|| choice(self, state, facts)?.choose_all());
+        let placements = placements.transpose()?;
         let mut plan = Plan::default();
-        for one in &self.instances {
-            let name = one.instance_name.clone();
-            let mut one = one.clone();
-            match places.as_ref().map(|places| places.of(&name)) {
-                Some(Err(why)) => {
+        for create in &self.instances {
+            let name = create.instance_name.clone();
+            let mut create = create.clone();
+            match placements.as_ref().map(|placements| placements.of(&name)) {
+                Some(Err(reason)) => {
                     plan.jobs
                         .lines
-                        .push(format!(" - WARNING: No place for instance {name}: {why}"));
+                        .push(format!(" - WARNING: No place for instance {name}: {reason}"));
                     plan.failed.push(name);
                     continue;
                 }
                 Some(Ok(nodes)) => {
-                    one.pnode = nodes.first().cloned();
-                    one.snode = nodes.get(1).cloned();
-                    one.group_name = None;
+                    create.pnode = nodes.first().cloned();
+                    create.snode = nodes.get(1).cloned();
+                    create.group_name = None;
                 }
                 None => {}
             }
-            plan.jobs.add(one);
+            plan.jobs.add(create);
             plan.allocatable.push(name);
         }
         Ok(plan)

@@ -46,7 +46,7 @@ impl LogicalUnit for InstanceChangeGroup {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<FollowUps, Fault> {
-        evacuation::plan(self.iallocator.as_ref(), (state, facts), leaving(self, state)?, false)
+        evacuation::plan(self.iallocator.as_ref(), state, facts, leaving(self, state)?, false)
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&FollowUps>) -> Option<Hook> {

@@ -166,10 +166,10 @@ impl LogicalUnit for InstanceCreate {
         // The generated IDs depend on the time, so the node was queried about a guest with other
         // IDs. Find its answer by the kind of query.
         let mut answers = facts.answers.iter();
-        let asked = answers.find(|(node, query, _)| {
+        let can_run_answer = answers.find(|(node, query, _)| {
             *node == plan.node.uuid && matches!(query, FactQuery::CanRun(_))
         });
-        if let Some((_, _, answer)) = asked {
+        if let Some((_, _, answer)) = can_run_answer {
             given(Some(answer), &plan.node)?;
         }
         Ok(plan)
@@ -210,19 +210,22 @@ impl LogicalUnit for InstanceCreate {
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let sized = disk_sizes::allocated(instance, done);
-        let mut adds = add_to_config(plan, &sized);
+        let mut add_step = add_to_config(plan, &sized);
         match steps.first_mut() {
             Some(first) => {
                 first.says = Some(beginning(self, plan));
                 first.keeps = (has_networks || !plan.chosen.is_empty() || is_import(self))
                     .then(|| locks_of_chosen(&instance.name, instance.nodes()));
             }
-            None => adds.says = adds.says.map(|says| format!("{}\n{says}", beginning(self, plan))),
+            None => {
+                add_step.says =
+                    add_step.says.map(|message| format!("{}\n{message}", beginning(self, plan)))
+            }
         }
         if plan.wipes {
-            let old = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
+            let dirty = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
             let wipes =
-                wipe_disks(old.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
+                wipe_disks(dirty.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
             steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
@@ -239,15 +242,16 @@ impl LogicalUnit for InstanceCreate {
             steps.extend(import.steps(plan, done));
         } else if let Some(scripts) = &plan.scripts {
             steps.extend(scripts.run(OsScript::Create, |step| {
-                let says = "* running the instance OS create scripts...";
-                step.keeps(kept_locks(instance, false)).says(says)
+                let message = "* running the instance OS create scripts...";
+                step.keeps(kept_locks(instance, false)).says(message)
             }));
         }
-        steps.extend(last_steps(self, (plan, adds), done));
+        steps.extend(last_steps(self, plan, add_step, done));
         // A network without a reserved address could be removed, so keep its lock.
         let networks = instance.nics.iter().filter(|nic| nic.ip.is_none());
         let networks: BTreeSet<_> = networks.filter_map(|nic| nic.network).collect();
-        let networks = networks.into_iter().map(|it| (LockName::network(it), LockMode::Shared));
+        let networks =
+            networks.into_iter().map(|network| (LockName::network(network), LockMode::Shared));
         let networks = networks.chain(plan.import.as_ref().and_then(Import::repository_lock));
         keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
     }
@@ -260,7 +264,8 @@ impl LogicalUnit for InstanceCreate {
 /// Returns the steps that follow once the disks are filled, or, in a live restore, once they exist.
 fn last_steps(
     op: &InstanceCreate,
-    (plan, mut adds): (&Plan, Step),
+    plan: &Plan,
+    mut add_step: Step,
     done: &[StepRecord],
 ) -> Vec<Step> {
     let instance = &plan.instance;
@@ -268,13 +273,16 @@ fn last_steps(
     if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
         steps = Replicas::of(instance, secondary).await_copy(instance, done);
         if !op.live {
-            adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
+            add_step.says =
+                add_step.says.map(|message| format!("{}\n{message}", mirrored::in_sync(instance)));
         }
     }
-    if let Some(live) = plan.import.as_ref().and_then(|it| it.live_steps((plan, &adds), done)) {
+    if let Some(live) =
+        plan.import.as_ref().and_then(|import| import.live_steps(plan, &add_step, done))
+    {
         return [live, steps].concat();
     }
-    steps.push(adds);
+    steps.push(add_step);
     if op.start && plan.may_start {
         steps.push(begin_first_run(plan));
         let start = guest::start_step(&plan.spec, &plan.node, false);
@@ -297,7 +305,9 @@ fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
     }
     check_sizes(&op.beparams)?;
     check_tags(&op.tags).map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
-    op.hypervisor.map_or(Ok(()), |kind| hvparams_of(op, kind).map(drop))?;
+    if let Some(kind) = op.hypervisor {
+        hvparams_of(op, kind)?;
+    }
     check_arguments(&op.nics)?;
     content::check_arguments(op)
 }
@@ -316,8 +326,8 @@ fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, F
     queries.push((node, FactQuery::Node));
     if let Some(secondary) = find_secondary(op, state)? {
         check_secondary(secondary, node)?;
-        let asked = disks::queries(op, cluster).into_iter().chain([FactQuery::Node]);
-        queries.extend(asked.map(|query| (secondary.uuid, query)));
+        let secondary_queries = disks::queries(op, cluster).into_iter().chain([FactQuery::Node]);
+        queries.extend(secondary_queries.map(|query| (secondary.uuid, query)));
     }
     queries.extend(disks::queries(op, cluster).into_iter().map(|query| (node, query)));
     queries.extend(content::queries(op).map(|query| (node, query)));
@@ -333,9 +343,9 @@ fn last_queries(
 ) -> Vec<(NodeUuid, FactQuery)> {
     if op.pnode.is_none() {
         let choice = || placing::choice(op, state, facts);
-        let question = allocator::question(op.iallocator.as_ref(), state, choice);
-        if !question.is_empty() {
-            return question;
+        let allocator_queries = allocator::question(op.iallocator.as_ref(), state, choice);
+        if !allocator_queries.is_empty() {
+            return allocator_queries;
         }
     }
     let plan = decide(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
@@ -356,12 +366,12 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     }
     if op.pnode.is_none() {
         let choice = placing::choice(op, state, facts)?;
-        let chosen = choice.choose()?;
-        let pnode = chosen.first().cloned();
-        let snode = chosen.get(1).cloned();
+        let selected = choice.choose()?;
+        let pnode = selected.first().cloned();
+        let snode = selected.get(1).cloned();
         let placed = InstanceCreate { pnode, snode, ..op.clone() };
-        let choice = Some(choice.says(&op.instance_name, &chosen));
-        return Ok(Plan { chosen, choice, ..decide(&placed, state, facts)? });
+        let message = Some(choice.says(&op.instance_name, &selected));
+        return Ok(Plan { chosen: selected, choice: message, ..decide(&placed, state, facts)? });
     }
     let node = find_node(op, state)?;
     check_node(node)?;
@@ -378,7 +388,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         secondary,
         ..new_instance(op, defaults, node, hvparams, facts)
     };
-    let image = || Imaging::of((state, facts), (&instance, node), &op.osparams_secret);
+    let image = || Imaging::of(state, facts, &instance, node, &op.osparams_secret);
     let image = if content::installs(op) { image()? } else { None };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
     crate::steps::exclusive::check(state, instance.nodes(), &instance.disks)?;
@@ -390,8 +400,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     }
     os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
     let may_start = op.start && !op.no_install;
-    let scripts = content::scripts(op, (state, facts), (&instance, node))?;
-    let helper = scripts.as_ref().and_then(|it| it.helper.as_ref());
+    let scripts = content::scripts(op, state, facts, &instance, node)?;
+    let helper = scripts.as_ref().and_then(|scripts| scripts.helper.as_ref());
     spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
@@ -449,7 +459,7 @@ fn find_node<'a>(
 }
 
 fn check_node(node: &Node) -> Result<(), Fault> {
-    let unfit = if node.offline {
+    let problem = if node.offline {
         "offline"
     } else if node.drained {
         "drained"
@@ -458,7 +468,7 @@ fn check_node(node: &Node) -> Result<(), Fault> {
     } else {
         return Ok(());
     };
-    let text = format!("Cannot use {unfit} primary node '{}'", node.name);
+    let text = format!("Cannot use {problem} primary node '{}'", node.name);
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
@@ -562,8 +572,8 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
         (LockName::instance(&instance.name), LockMode::Exclusive),
     ];
     if node_res {
-        let lent = instance.nodes().map(LockName::node_res);
-        kept.extend(lent.map(|name| (name, LockMode::Exclusive)));
+        let resources = instance.nodes().map(LockName::node_res);
+        kept.extend(resources.map(|name| (name, LockMode::Exclusive)));
     }
     kept
 }
@@ -576,11 +586,15 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -
 }
 
 /// Returns the step that adds the instance. It settles: the instance stays if its start fails.
-fn add_to_config(Plan { memory_limit, import, .. }: &Plan, instance: &Instance) -> Step {
+fn add_to_config(plan: &Plan, instance: &Instance) -> Step {
+    let Plan { memory_limit, import, .. } = plan;
     let check =
         memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
     let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));
-    let reserved = import.iter().map(|it| it.outside.clone()).filter(|it| !it.is_empty());
+    let reserved = import
+        .iter()
+        .map(|import| import.outside.clone())
+        .filter(|addresses| !addresses.is_empty());
     let release = reserved
         .map(|addresses| ConfigDelta::AddressesRelease { instance: instance.uuid, addresses });
     let add = Act::Config(check.into_iter().chain([add]).chain(release).collect());
@@ -595,8 +609,8 @@ fn add_to_config(Plan { memory_limit, import, .. }: &Plan, instance: &Instance) 
 
 fn begin_first_run(plan: &Plan) -> Step {
     let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
-    let act = guest::change(plan.instance.uuid, plan.instance.serial, start);
-    Step::new("begin the first run of the instance", act)
+    let action = guest::change(plan.instance.uuid, plan.instance.serial, start);
+    Step::new("begin the first run of the instance", action)
 }
 
 #[cfg(test)]

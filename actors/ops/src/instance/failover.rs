@@ -66,8 +66,8 @@ impl LogicalUnit for InstanceFailover {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Failover, Fault> {
         if let Some(instance) = target_node::open(self, state) {
-            let (op, says) = target_node::chosen(self, state, instance, facts)?;
-            return Ok(op.check(state, facts)?.chosen(says));
+            let (op, message) = target_node::chosen(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.chosen(message));
         }
         let (instance, target) = relocation::find(self, state)?;
         let consistency = match (self.ignore_consistency, self.unattended) {
@@ -83,14 +83,14 @@ impl LogicalUnit for InstanceFailover {
     fn hook(&self, state: &ClusterState, plan: Option<&Failover>) -> Option<Hook> {
         let hook = match plan {
             Some(plan) => {
-                let chosen = self.to(plan.target().clone());
-                relocation::hook("instance-failover", &chosen, state)?
+                let resolved_op = self.to(plan.target().clone());
+                relocation::hook("instance-failover", &resolved_op, state)?
             }
             None => relocation::hook("instance-failover", self, state)?,
         };
         let source = state.instance_by_name(&self.instance_name)?.primary;
-        let runs = |node: &NodeUuid| *node != source || state.master == Some(source);
-        Some(Hook { pre: hook.pre.into_iter().filter(runs).collect(), ..hook })
+        let runs_pre_hook = |node: &NodeUuid| *node != source || state.master == Some(source);
+        Some(Hook { pre: hook.pre.into_iter().filter(runs_pre_hook).collect(), ..hook })
     }
 
     fn hook_env(&self, states: &HookStates<'_>, plan: &Failover) -> HookEnv {

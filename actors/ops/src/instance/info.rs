@@ -55,38 +55,43 @@ type Replicas = BTreeMap<(NodeUuid, DiskUuid), MirrorState>;
 fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a Instance>, Fault> {
     let named =
         op.instances.iter().map(|name| state.find_instance(name.as_str()).map(AsRef::as_ref));
-    let all: Vec<&Instance> = if op.instances.is_empty() {
+    let instances: Vec<&Instance> = if op.instances.is_empty() {
         state.instances.values().map(AsRef::as_ref).collect()
     } else {
         named.collect::<Result<_, _>>()?
     };
-    match all.len() {
-        ..=INSTANCES_MAX => Ok(all),
-        n => Err(wrong_input(format!("instances: {n} are too many; name at most {INSTANCES_MAX}"))),
+    let count = instances.len();
+    if count > INSTANCES_MAX {
+        let text = format!("instances: {count} are too many; name at most {INSTANCES_MAX}");
+        return Err(wrong_input(text));
     }
+    Ok(instances)
 }
 
 impl Inquiry for InstanceQueryData {
     fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let mut all = Vec::new();
+        let mut queries = Vec::new();
         for instance in chosen(self, state)?.into_iter().filter(|_| !self.is_static) {
-            all.push((instance.primary, guest::guest_query(instance)));
+            queries.push((instance.primary, guest::guest_query(instance)));
             for disk in instance.disks.iter().filter(|disk| disk.template().is_mirrored()) {
                 let query = |node| (node, FactQuery::Mirror(Box::new(instance.volume(disk, node))));
-                all.extend(instance.nodes().map(query));
+                queries.extend(instance.nodes().map(query));
             }
         }
-        all.retain(|(node, _)| state.nodes.get(node).is_some_and(|node| !node.offline));
-        Ok(all)
+        queries.retain(|(node, _)| state.nodes.get(node).is_some_and(|node| !node.offline));
+        Ok(queries)
     }
 
     fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
-        let mut runs = BTreeMap::new();
+        let mut running = BTreeMap::new();
         let mut replicas = Replicas::new();
         for (node, query, fact) in &facts.answers {
             match (query, fact) {
                 (FactQuery::Guest { instance, .. }, Fact::Guest(report)) => {
-                    runs.insert(*instance, report.as_ref().is_some_and(|it| !it.state.is_over()));
+                    running.insert(
+                        *instance,
+                        report.as_ref().is_some_and(|report| !report.state.is_over()),
+                    );
                 }
                 (FactQuery::Mirror(disk), Fact::Mirror(mirror)) => {
                     replicas.insert((*node, disk.uuid), *mirror);
@@ -94,31 +99,30 @@ impl Inquiry for InstanceQueryData {
                 _ => {}
             }
         }
-        let one = |instance: &Instance| {
-            let runs = runs.get(&instance.uuid).copied();
-            Ok((instance.name.to_string(), details(state, instance, runs, &replicas)?))
+        let entry = |instance: &Instance| {
+            let is_running = running.get(&instance.uuid).copied();
+            Ok((instance.name.to_string(), details(state, instance, is_running, &replicas)?))
         };
-        chosen(self, state)?.into_iter().map(one).collect()
+        chosen(self, state)?.into_iter().map(entry).collect()
     }
 }
 
 fn details(
     state: &ClusterState,
     instance: &Instance,
-    runs: Option<bool>,
+    is_running: Option<bool>,
     replicas: &Replicas,
 ) -> Result<Value, Fault> {
     let fields = COLUMNS.map(|(_, column)| column.to_owned());
     let names = [instance.name.to_string()];
-    let table =
-        gantry_engine::query::configured(state, None, Resource::Instance, (&fields, &names))?;
+    let table = gantry_engine::query::configured(state, None, Resource::Instance, &fields, &names)?;
     let cells = table.rows.into_iter().flatten().zip(table.fields);
     let values = cells.map(|(cell, field)| compat::value(cell, field.kind));
-    let mut all: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
+    let mut info: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
     let defaults = guest::defaults(state, instance.primary)?;
     let nics = instance.nics.iter().map(|nic| {
-        let network = nic.network.and_then(|it| state.networks.get(&it));
-        let name = network.map(|it| json!({ "name": it.name }));
+        let network = nic.network.and_then(|uuid| state.networks.get(&uuid));
+        let name = network.map(|network| json!({ "name": network.name }));
         let params = defaults.nic_parameters(nic);
         json!([
             nic.name,
@@ -132,20 +136,21 @@ fn details(
             name
         ])
     });
-    all["nics"] = nics.collect();
+    info["nics"] = nics.collect();
     let is_offline = instance.admin_state == AdminState::Offline;
-    all["run_state"] = json!(runs.map(|runs| match (runs, is_offline) {
+    info["run_state"] = json!(is_running.map(|is_running| match (is_running, is_offline) {
         (true, _) => "up",
         (false, true) => "offline",
         (false, false) => "down",
     }));
-    all["disks"] = instance.disks.iter().map(|it| disk(state, instance, it, replicas)).collect();
-    Ok(all)
+    info["disks"] =
+        instance.disks.iter().map(|config| disk(state, instance, config, replicas)).collect();
+    Ok(info)
 }
 
 fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Replicas) -> Value {
     let id = Value::from_iter(disk.location.id().into_iter().map(|(_, part)| part));
-    let mut all = json!({
+    let mut info = json!({
         "iv_name": format!("disk/{}", disk.index), "dev_type": disk.template().in_ganeti(),
         "logical_id": id, "drbd_info": null, "pstatus": null, "sstatus": null, "children": [],
         "mode": disk.mode, "size": disk.size, "spindles": null, "name": disk.name,
@@ -154,21 +159,21 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
     let (Some(link), Some(secondary)) = (disk.location.link(), instance.secondary) else {
         if disk.template().is_mirrored() {
             // This disk has no DRBD device, so Ganeti's tools must not mistake it for DRBD.
-            all["dev_type"] = json!(disk.template());
+            info["dev_type"] = json!(disk.template());
         }
-        return all;
+        return info;
     };
     let primary = instance.primary;
     let minor = link.minor;
-    all["logical_id"] = json!([primary, secondary, link.port, minor, minor, null]);
-    all["drbd_info"] = json!({
+    info["logical_id"] = json!([primary, secondary, link.port, minor, minor, null]);
+    info["drbd_info"] = json!({
         "primary_node": state.name_of_node(primary), "primary_minor": minor,
         "secondary_node": state.name_of_node(secondary), "secondary_minor": minor,
         "port": link.port,
     });
     for (key, node) in [("pstatus", primary), ("sstatus", secondary)] {
-        let replica = replicas.get(&(node, disk.uuid)).filter(|it| it.role.is_some());
-        all[key] = json!(replica.map(|it| status(disk, minor, it)));
+        let replica = replicas.get(&(node, disk.uuid)).filter(|mirror| mirror.role.is_some());
+        info[key] = json!(replica.map(|mirror| status(disk, minor, mirror)));
     }
     let child = |(group, name)| {
         json!({
@@ -177,9 +182,9 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
             "spindles": null, "name": null, "uuid": null,
         })
     };
-    all["children"] = disk.location.logical_volumes().into_iter().map(child).collect();
-    all["children"][0]["size"] = json!(disk.size);
-    all
+    info["children"] = disk.location.logical_volumes().into_iter().map(child).collect();
+    info["children"][0]["size"] = json!(disk.size);
+    info
 }
 
 /// Returns Ganeti's block device status: path, major, minor, percent synchronized, seconds left,

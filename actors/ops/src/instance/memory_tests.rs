@@ -12,17 +12,17 @@ use crate::samples::model::modify;
 use crate::samples::{failover, migrate, startup, with_mirrored};
 
 /// Gives the instance 64 to 128 MiB of memory, and every node `free` MiB of free memory.
-fn with_free(mut rig: Rig, free: u64) -> Rig {
-    rig.run(modify(json!({ "beparams": { "minmem": 64 } })));
-    rig.info.memory_free = MiB(free);
-    rig
+fn with_free(mut fixture: Rig, free: u64) -> Rig {
+    fixture.run(modify(json!({ "beparams": { "minmem": 64 } })));
+    fixture.info.memory_free = MiB(free);
+    fixture
 }
 
 /// Returns the balloon target of the guest that the opcode starts or migrates.
-fn balloon(rig: &Rig, op: impl Into<OpCode>) -> Option<MiB> {
+fn balloon(fixture: &Rig, op: impl Into<OpCode>) -> Option<MiB> {
     let op = op.into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    let found = steps.into_iter().find_map(|step| match step.act {
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    let target = steps.into_iter().find_map(|step| match step.act {
         Act::Call { call, .. } => match &*call {
             NodeCall::InstanceStart(start) => Some(start.spec.balloon),
             NodeCall::InstanceAccept(accept) => Some(accept.spec.balloon),
@@ -30,21 +30,21 @@ fn balloon(rig: &Rig, op: impl Into<OpCode>) -> Option<MiB> {
         },
         _ => None,
     });
-    found.expect("there is a guest")
+    target.expect("there is a guest")
 }
 
 // covers: S58 S67
 #[test]
-fn a_guest_starts_with_what_is_free_down_to_its_minimum() {
-    let rig = |free| with_free(Rig::with_instance(), free);
-    assert_eq!(balloon(&rig(128), startup()), None);
-    assert_eq!(balloon(&rig(100), startup()), Some(MiB(100)));
-    assert!(rig(63).refusal(startup()).1.contains("needed 64 MiB, free 63 MiB"));
+fn guest_starts_with_the_free_memory_down_to_minmem() {
+    let fixture = |free| with_free(Rig::with_instance(), free);
+    assert_eq!(balloon(&fixture(128), startup()), None);
+    assert_eq!(balloon(&fixture(100), startup()), Some(MiB(100)));
+    assert!(fixture(63).refusal(startup()).1.contains("needed 64 MiB, free 63 MiB"));
 }
 
 // covers: S89
 #[test]
-fn a_failover_follows_the_same_rule() {
+fn failover_uses_the_free_memory_down_to_minmem() {
     assert_eq!(balloon(&with_free(with_mirrored(), 64), failover()), Some(MiB(64)));
     assert_eq!(
         with_free(with_mirrored(), 63).refusal(failover()).0,
@@ -55,32 +55,33 @@ fn a_failover_follows_the_same_rule() {
 // covers: S93
 #[test]
 fn a_guest_shrinks_before_it_migrates_unless_that_is_forbidden() {
-    let shrinks =
-        |rig: &Rig| rig.step_names(migrate()).into_iter().find(|it| it.contains("memory"));
+    let shrinks = |fixture: &Rig| {
+        fixture.step_names(migrate()).into_iter().find(|name| name.contains("memory"))
+    };
     assert_eq!(shrinks(&with_free(with_mirrored(), 128)), None);
-    let rig = with_free(with_mirrored(), 100);
-    assert_eq!(shrinks(&rig).as_deref(), Some("set the guest's memory to 100 MiB"));
-    assert_eq!(balloon(&rig, migrate()), Some(MiB(100)));
+    let fixture = with_free(with_mirrored(), 100);
+    assert_eq!(shrinks(&fixture).as_deref(), Some("set the guest's memory to 100 MiB"));
+    assert_eq!(balloon(&fixture, migrate()), Some(MiB(100)));
     let strict = InstanceMigrate { allow_runtime_changes: false, ..migrate() };
-    assert!(rig.refusal(strict).1.contains("needed 128 MiB, free 100 MiB"));
+    assert!(fixture.refusal(strict).1.contains("needed 128 MiB, free 100 MiB"));
 }
 
 // covers: S70 S71
 #[test]
-fn the_memory_of_a_running_guest_is_set_within_its_bounds_and_those_of_the_node() {
+fn runtime_memory_is_limited_by_beparams_and_free_memory() {
     let set = |memory: u64| modify(json!({ "runtime_mem": memory }));
-    let mut rig = with_free(Rig::with_running(), 10);
-    assert_eq!(rig.run(set(64)), json!([["runtime_memory", "64"]]));
-    rig.nodes.guests.values_mut().for_each(|guest| guest.memory = MiB(64));
+    let mut fixture = with_free(Rig::with_running(), 10);
+    assert_eq!(fixture.run(set(64)), json!([["runtime_memory", "64"]]));
+    fixture.nodes.guests.values_mut().for_each(|guest| guest.memory = MiB(64));
     for (memory, code) in [
         (63, FaultCode::WrongInput),
         (129, FaultCode::WrongInput),
         (75, FaultCode::InsufficientResources),
     ] {
-        assert_eq!(rig.refusal(set(memory)).0, code, "{memory}");
+        assert_eq!(fixture.refusal(set(memory)).0, code, "{memory}");
     }
-    rig.check(&set(74)).expect("fits");
+    fixture.check(&set(74)).expect("fits");
     let both = modify(json!({ "runtime_mem": 128, "beparams": { "minmem": 128 } }));
-    assert_eq!(rig.refusal(both).0, FaultCode::InsufficientResources);
+    assert_eq!(fixture.refusal(both).0, FaultCode::InsufficientResources);
     assert_eq!(Rig::with_instance().refusal(set(128)).0, FaultCode::WrongState);
 }

@@ -42,10 +42,10 @@ pub enum Plan {
 
 impl Plan {
     /// Adds the log message about the automatically chosen target node.
-    fn chosen(self, says: String) -> Self {
+    fn chosen(self, message: String) -> Self {
         match self {
-            Self::Live(plan) => Self::Live(Box::new(plan.chosen(says))),
-            Self::Failover(plan) => Self::Failover(Box::new(plan.chosen(says))),
+            Self::Live(plan) => Self::Live(Box::new(plan.chosen(message))),
+            Self::Failover(plan) => Self::Failover(Box::new(plan.chosen(message))),
             // A cleanup never uses an allocator.
             Self::CleanUp(plan) => Self::CleanUp(plan),
         }
@@ -127,17 +127,17 @@ impl LogicalUnit for InstanceMigrate {
             if self.cleanup {
                 return self.to(cleanup::other_node(state, facts, instance)?).check(state, facts);
             }
-            let (op, says) = target_node::chosen(self, state, instance, facts)?;
-            return Ok(op.check(state, facts)?.chosen(says));
+            let (op, message) = target_node::chosen(self, state, instance, facts)?;
+            return Ok(op.check(state, facts)?.chosen(message));
         }
         let (instance, target) = relocation::find(self, state)?;
         if self.cleanup {
             return Ok(Plan::CleanUp(Box::new(cleanup::check(state, facts, instance, target)?)));
         }
-        if let Some(why) = fails_over(self, state, instance, facts)? {
+        if let Some(reason) = fails_over(self, state, instance, facts)? {
             let ignored = Ignored { consistency: Consent::Operator, policy: self.ignore_ipolicy };
             let mut plan = relocation::check(state, facts, instance, target, ignored)?;
-            plan.notes.insert(0, format!(" - INFO: {why}"));
+            plan.notes.insert(0, format!(" - INFO: {reason}"));
             return Ok(Plan::Failover(Box::new(plan)));
         }
         Ok(Plan::Live(Box::new(live::check(self, state, facts, instance, target)?)))
@@ -190,8 +190,8 @@ fn fails_over(
 ) -> Result<Option<&'static str>, Fault> {
     let cluster = guest::cluster(state)?;
     if instance.admin_state != AdminState::Up && op.allow_failover {
-        let why = "Instance is marked down or offline, fallback allowed, switching to failover";
-        return Ok(Some(why));
+        let reason = "Instance is marked down or offline, fallback allowed, switching to failover";
+        return Ok(Some(reason));
     }
     if instance.beparams.over(&cluster.beparams).always_failover {
         return Ok(Some("Instance configured to always failover; fallback to failover"));
@@ -201,8 +201,8 @@ fn fails_over(
         Some(_) if op.allow_failover => {
             Ok(Some("Can't migrate, instance offline, fallback to failover"))
         }
-        Some(why) => {
-            let text = format!("Can't migrate, please use failover: {why}");
+        Some(reason) => {
+            let text = format!("Can't migrate, please use failover: {reason}");
             Err(Fault::new(FaultCode::WrongState, text))
         }
     }

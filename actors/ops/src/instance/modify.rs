@@ -99,7 +99,7 @@ impl Plan {
     }
 
     fn touches(&self, name: &str) -> bool {
-        self.touched.iter().any(|it| it == name)
+        self.touched.iter().any(|touched| touched == name)
     }
 
     fn created(&self) -> impl Iterator<Item = &Disk> {
@@ -109,13 +109,20 @@ impl Plan {
     /// The disks that are created or converted.
     fn changed(&self) -> impl Iterator<Item = &Disk> {
         let is_old = |disk: &Disk| {
-            self.old.disks.iter().any(|it| (it.uuid, it.template()) == (disk.uuid, disk.template()))
+            self.old
+                .disks
+                .iter()
+                .any(|old| (old.uuid, old.template()) == (disk.uuid, disk.template()))
         };
-        self.new.disks.iter().filter(move |it| !is_old(it) && !self.attached.contains(&it.uuid))
+        self.new
+            .disks
+            .iter()
+            .filter(move |disk| !is_old(disk) && !self.attached.contains(&disk.uuid))
     }
 
     fn deleted(&self) -> impl Iterator<Item = &Disk> {
-        let is_kept = |disk: &Disk| self.detached.iter().any(|it| it.disk.uuid == disk.uuid);
+        let is_kept =
+            |disk: &Disk| self.detached.iter().any(|detached| detached.disk.uuid == disk.uuid);
         only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
     }
 }
@@ -146,8 +153,8 @@ fn sets_os(op: &InstanceSetParams) -> bool {
 }
 
 /// Returns the disks that `instance` has and `other` does not.
-fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
-    one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
+fn only_in<'a>(instance: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+    instance.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
 }
 
 impl LogicalUnit for InstanceSetParams {
@@ -160,7 +167,9 @@ impl LogicalUnit for InstanceSetParams {
         if self.pnode.is_some() && !(Self { pnode: None, ..self.clone() }).changes_nothing() {
             return Err(wrong_input("pnode: a new primary node must be the only change"));
         }
-        self.osparams.as_ref().map_or(Ok(()), check_new_image)?;
+        if let Some(osparams) = &self.osparams {
+            check_new_image(osparams)?;
+        }
         devices::check_arguments(self)?;
         convert::check_arguments(self)?;
         disks::check_arguments(self)
@@ -169,19 +178,23 @@ impl LogicalUnit for InstanceSetParams {
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         if stage == 0 {
-            let own = (LockName::instance(&instance.name), LockMode::Exclusive);
-            return Ok(first_stage(disks::lock(self).into_iter().chain([own])));
+            let instance_lock = (LockName::instance(&instance.name), LockMode::Exclusive);
+            return Ok(first_stage(disks::lock(self).into_iter().chain([instance_lock])));
         }
         let target = self.pnode.as_ref().or(self.remote_node.as_ref());
         let target = target.map(|name| node::find(state, name)).transpose()?;
         let nodes = guest::node_locks(instance.nodes().chain(target.map(|node| node.uuid)));
-        let own =
+        let current_networks =
             instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
-        let own = own.map(|network| (LockName::network(network), LockMode::Exclusive));
-        let named = network_locks(state, self.nics.iter().map(|change| &change.values));
-        let talks =
+        let current_networks =
+            current_networks.map(|network| (LockName::network(network), LockMode::Exclusive));
+        let requested_networks =
+            network_locks(state, self.nics.iter().map(|change| &change.values));
+        let communication_network =
             super::checks::communication::lock(state, self.instance_communication.is_some());
-        Ok(last_stage(nodes.chain(own).chain(named).chain(talks)))
+        Ok(last_stage(
+            nodes.chain(current_networks).chain(requested_networks).chain(communication_network),
+        ))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -194,7 +207,8 @@ impl LogicalUnit for InstanceSetParams {
         queries.extend(new_primary::queries(self, state, instance)?);
         if !guest::primary_even_if_offline(state, instance)?.offline {
             queries.extend(
-                [FactQuery::Node, guest::guest_query(instance)].map(|q| (instance.primary, q)),
+                [FactQuery::Node, guest::guest_query(instance)]
+                    .map(|query| (instance.primary, query)),
             );
             queries.extend(sets_os(self).then_some((instance.primary, FactQuery::OsDefinitions)));
         }
@@ -222,7 +236,7 @@ impl LogicalUnit for InstanceSetParams {
         if sets_os(self) {
             // A variant that was forced earlier remains accepted.
             let force_variant = self.force_variant || self.os_name.is_none();
-            let checked = os::check_change((state, facts), (&plan.new, &plan.node), force_variant);
+            let checked = os::check_change(state, facts, &plan.new, &plan.node, force_variant);
             let checked = checked.map(|verify| plan.verify = verify.filter(|_| !self.force));
             plan.lines.extend(unless_forced(self, &plan.node, checked)?);
         }
@@ -230,7 +244,7 @@ impl LogicalUnit for InstanceSetParams {
             return Ok(plan);
         }
         let defaults = guest::defaults(state, plan.old.primary)?;
-        plan.lines.extend(check_change(defaults, (&plan.old, &plan.new), self.ignore_ipolicy)?);
+        plan.lines.extend(check_change(defaults, &plan.old, &plan.new, self.ignore_ipolicy)?);
         plan.lines.extend(unless_forced(self, &plan.node, check_on_node(&plan, state, facts))?);
         if plan.hotplugs {
             plan.plugs = hotplug::plugs(&plan, state)?;
@@ -246,7 +260,10 @@ impl LogicalUnit for InstanceSetParams {
     /// As in Ganeti, both pre-hooks and post-hooks see the new values.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
         let env = HookEnv::of_instance(states.before, &plan.new);
-        self.disk_template.into_iter().fold(env, |env, it| env.set("NEW_DISK_TEMPLATE", it))
+        match self.disk_template {
+            Some(template) => env.set("NEW_DISK_TEMPLATE", template),
+            None => env,
+        }
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -275,12 +292,12 @@ impl LogicalUnit for InstanceSetParams {
             steps.extend(Replicas::among(replicas, secondary).await_copy(new, done));
         }
         steps.extend(hotplug::steps_before(plan));
-        steps.extend(live.map(|it| Step::new("pause the guest", it.call(CopyStage::Hold))));
+        steps.extend(live.map(|copies| Step::new("pause the guest", copies.call(CopyStage::Hold))));
         let record =
             Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan, done)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
         steps.extend(
-            live.map(|it| Step::new("switch to the new disks", it.call(CopyStage::Switch))),
+            live.map(|copies| Step::new("switch to the new disks", copies.call(CopyStage::Switch))),
         );
         steps.extend(hotplug::steps_after(plan, done));
         steps.extend(plan.after.iter().cloned());
@@ -293,7 +310,8 @@ impl LogicalUnit for InstanceSetParams {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let pending = Some(hotplug::pending(plan, done)).filter(|all| plan.runs && !all.is_empty());
+        let pending =
+            Some(hotplug::pending(plan, done)).filter(|names| plan.runs && !names.is_empty());
         let pending = pending.map(|names| ParameterChange::needing_restart(&names.join(",")));
         Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
     }
@@ -311,8 +329,8 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         new: old.clone(),
         node: node.as_ref().clone(),
         runs,
-        running_vcpus: report.map_or(0, |it| it.vcpus),
-        running_memory: report.map_or(MiB(0), |it| it.memory),
+        running_vcpus: report.map_or(0, |report| report.vcpus),
+        running_memory: report.map_or(MiB(0), |report| report.memory),
         hotplugs: runs && op.hotplug && old.hypervisor().has_hotplug(),
         plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,
@@ -345,11 +363,10 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
 fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
     guest::primary(state, &plan.old)?;
     // New ids depend on the time, so the query's spec has different ids and cannot be the key.
-    let asked = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
-    given(asked.map(|(_, _, answer)| answer), &plan.node)?;
-    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
-    let old = old?;
-    let new = new?;
+    let can_run = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
+    given(can_run.map(|(_, _, answer)| answer), &plan.node)?;
+    let old = guest::spec(state, &plan.old, plan.old.run_epoch)?;
+    let new = guest::spec(state, &plan.new, plan.new.run_epoch)?;
     if plan.new.admin_state == AdminState::Up && new.memory > old.memory {
         guest::has_memory(state, facts, &plan.node, &new)?;
     }
@@ -358,10 +375,10 @@ fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(),
 
 fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let Plan { old, new, .. } = plan;
-    let os = |it: &Instance| InstanceChange::Os {
-        os: it.os.clone(),
-        osparams: it.osparams.clone(),
-        osparams_private: it.osparams_private.clone(),
+    let os = |instance: &Instance| InstanceChange::Os {
+        os: instance.os.clone(),
+        osparams: instance.osparams.clone(),
+        osparams_private: instance.osparams_private.clone(),
     };
     let primary = new.primary;
     let epoch = new.run_epoch;
@@ -384,7 +401,7 @@ fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
         expected: expected.take(),
         change,
     };
-    let detached = plan.detached.iter().map(|it| ConfigDelta::DiskDetach(Box::new(it.clone())));
+    let detached = plan.detached.iter().map(|disk| ConfigDelta::DiskDetach(Box::new(disk.clone())));
     let attached = plan.attached.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
     // A disk's ports must be released before its next owner claims them.
     attached.chain(changes.into_iter().flatten().map(delta)).chain(detached).collect()

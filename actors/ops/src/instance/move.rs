@@ -61,14 +61,14 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
     let target = node::find(state, &op.target_node)?;
     let name = &instance.name;
     let template = instance.disk_template;
-    let better = match template.rules().reach {
+    let alternative = match template.rules().reach {
         Reach::Node => None,
         Reach::Pair => Some("`gnt-instance move -n PRIMARY:SECONDARY`, or `migrate`"),
         Reach::Everywhere => Some("`gnt-instance migrate -n` or `failover -n`"),
     };
-    if let Some(better) = better {
+    if let Some(alternative) = alternative {
         return Err(wrong_state(format!(
-            "disks of template {template} are not on one node; use {better}"
+            "disks of template {template} are not on one node; use {alternative}"
         )));
     }
     if target.uuid == instance.primary {
@@ -131,14 +131,15 @@ impl LogicalUnit for InstanceMove {
         let (old, target) = find(self, state)?;
         let source = guest::primary(state, old)?.as_ref();
         let compression = compression(self, state)?;
-        check_finished(old).and(super::snapshots::check_none(old, &old.disks))?;
+        check_finished(old)?;
+        super::snapshots::check_none(old, &old.disks)?;
         guest::not_elsewhere(state, facts, old, None)?;
         let lines =
-            Vec::from_iter(check_new_group(state, (source, target), old, self.ignore_ipolicy)?);
+            Vec::from_iter(check_new_group(state, source, target, old, self.ignore_ipolicy)?);
         let mut balloon = None;
         if old.admin_state == AdminState::Up {
-            let least = memory::least(state, old);
-            balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, least)?;
+            let minmem = memory::least(state, old);
+            balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, minmem)?;
         }
         let mut new =
             Instance { primary: target.uuid, ..disk_sizes::measured(facts, source, old)? };
@@ -151,12 +152,7 @@ impl LogicalUnit for InstanceMove {
         }
         let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
         let live = || {
-            with_disks::check(
-                (state, facts),
-                Copies { old, new: &new },
-                target,
-                self.ignore_ipolicy,
-            )
+            with_disks::check(state, facts, Copies { old, new: &new }, target, self.ignore_ipolicy)
         };
         Ok(Plan {
             migration: self.live.then(live).transpose()?.map(Box::new),
@@ -186,7 +182,7 @@ impl LogicalUnit for InstanceMove {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
-            new.disks.iter().map(|it| create_disk(new, target, it)).collect();
+            new.disks.iter().map(|disk| create_disk(new, target, disk)).collect();
         if plan.wipes {
             steps.extend(wipe_padding(new, done));
         }
@@ -194,21 +190,21 @@ impl LogicalUnit for InstanceMove {
             steps.extend(with_disks::steps(migration, new, give(plan, done), done));
         } else {
             let stopping = format!("* shutting down the instance on node {}", source.name);
-            let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
-            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
+            let message = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(message));
             if old.disk_template.rules().kind != DiskKind::Record {
                 // This fails while a disk is mounted.
                 steps.extend(steps_on(old, source.uuid, false));
                 let pairs = old.disks.iter().zip(&new.disks);
-                steps.extend(pairs.flat_map(|pair| copy(plan, pair, done)));
+                steps.extend(pairs.flat_map(|(from, to)| copy(plan, from, to, done)));
             }
             steps.push(give(plan, done));
         }
         let originals = old.volumes(source.uuid).into_iter();
         steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
         if old.admin_state == AdminState::Up && migration.is_none() {
-            let says = format!("* starting the instance on node {}", target.name);
-            steps.push(guest::start_step(spec, target, false).says(says));
+            let message = format!("* starting the instance on node {}", target.name);
+            steps.push(guest::start_step(spec, target, false).says(message));
         }
         steps
     }
@@ -225,18 +221,19 @@ fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step
     ];
     let delta =
         |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
-    let give = Act::Config(changes.map(delta).to_vec());
-    Step::new(format!("assign the instance to node {}", target.name), give).settles()
+    let action = Act::Config(changes.map(delta).to_vec());
+    Step::new(format!("assign the instance to node {}", target.name), action).settles()
 }
 
 /// Returns the steps that copy one disk. A failed chunk is retried, and earlier chunks are kept.
-fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Step> {
+fn copy(plan: &Plan, from: &Disk, to: &Disk, done: &[StepRecord]) -> Vec<Step> {
     let source = plan.source.uuid;
     let target = plan.target.uuid;
     let index = to.index;
     let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
-    let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
-    let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
+    let offer_step = || Step::new(format!("offer disk {index}"), offer(Some(target)));
+    let mut steps =
+        vec![offer_step().undone_by(offer(None)).says(format!("* copying disk {index}"))];
     if to.size > from.size {
         // Chunks are whole MiB, but a file that a script has enlarged may end inside one.
         let disk = Volume { size: to.size, ..plan.old.volume(from, source) };
@@ -245,9 +242,10 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
             Step::new(format!("round disk {index} up"), Act::call(source, DiskGrow { disk })),
         );
     }
-    let is_its =
-        |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
-    let mut failures = done.iter().filter(is_its).map(StepRecord::has_failed);
+    let is_for_disk = |record: &&StepRecord| {
+        record.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid)
+    };
+    let mut failures = done.iter().filter(is_for_disk).map(StepRecord::has_failed);
     let is_blank = reads_as_zeros(to, done);
     let mut n_retries = 0;
     for (offset, size) in parts(MiB(0), to.size) {
@@ -278,7 +276,7 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
                 "wait before the next attempt",
                 Act::Wait { duration: RETRY_PAUSE },
             ));
-            steps.push(offering());
+            steps.push(offer_step());
         }
     }
     steps.push(Step::new(format!("withdraw disk {index}"), offer(None)));

@@ -71,21 +71,21 @@ impl LogicalUnit for InstanceReboot {
     }
 
     fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
-        let asks = self.reboot_type != RebootType::Soft;
-        asks.then_some((&self.instance_name, self.shutdown_timeout.0))
+        let is_graceful = self.reboot_type != RebootType::Soft;
+        is_graceful.then_some((&self.instance_name, self.shutdown_timeout.0))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?;
         let spec = guest::spec(state, instance, state.next_epoch(instance))?;
-        let mut asked = vec![
+        let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, Question::can_run(spec).into()),
         ];
-        asked.extend(guest::elsewhere_queries(state, instance));
-        Ok(asked)
+        queries.extend(guest::elsewhere_queries(state, instance));
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -141,12 +141,12 @@ impl LogicalUnit for InstanceReboot {
         if is_reset(self, plan.before) {
             return reset(plan);
         }
-        let runs = matches!(plan.before, Before::Resettable | Before::Running);
-        let keeps_disks = runs && self.reboot_type != RebootType::Full;
+        let is_running = matches!(plan.before, Before::Resettable | Before::Running);
+        let keeps_disks = is_running && self.reboot_type != RebootType::Full;
         let mut steps = plan.leftovers.clone();
-        if runs {
-            let is_asked = self.reboot_type != RebootType::Soft;
-            let timeout = if is_asked { self.shutdown_timeout.0 } else { Millis(0) };
+        if is_running {
+            let is_graceful = self.reboot_type != RebootType::Soft;
+            let timeout = if is_graceful { self.shutdown_timeout.0 } else { Millis(0) };
             steps.push(if keeps_disks {
                 guest::stop_with_disks_step(&plan.instance, timeout)
             } else {
@@ -156,12 +156,12 @@ impl LogicalUnit for InstanceReboot {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember: true };
-        let act = guest::change(plan.instance.uuid, plan.instance.serial, start);
-        let says = (!runs).then(|| {
+        let action = guest::change(plan.instance.uuid, plan.instance.serial, start);
+        let message = (!is_running).then(|| {
             let name = &plan.instance.name;
             format!(" - INFO: Instance {name} was already stopped, starting now")
         });
-        steps.push(Step::new("begin a new run of the instance", act).says_if(says));
+        steps.push(Step::new("begin a new run of the instance", action).says_if(message));
         if let Some(secondary) = plan.secondary.as_ref().filter(|_| !keeps_disks) {
             let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.ignore_secondaries)));
@@ -181,10 +181,10 @@ fn reset(plan: &Plan) -> Vec<Step> {
     let reset =
         Step::new(format!("reboot instance {}", instance.name), Act::call(plan.node.uuid, call));
     let up = InstanceChange::AdminState(AdminState::Up);
-    let mark = (instance.admin_state != AdminState::Up).then(|| {
+    let mark_up = (instance.admin_state != AdminState::Up).then(|| {
         Step::new("mark instance as up", guest::change(instance.uuid, instance.serial, up))
     });
-    [reset].into_iter().chain(mark).collect()
+    [reset].into_iter().chain(mark_up).collect()
 }
 
 /// Whether the instance has no memory reserved yet, because it is not marked up.

@@ -89,13 +89,14 @@ impl LogicalUnit for InstanceReinstall {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?.uuid;
         let mut queries = guest::all_queries(state, instance)?;
-        if let Some(path) = osparams(self, instance).remove(OS_IMAGE).filter(|it| !is_download(it))
+        if let Some(path) =
+            osparams(self, instance).remove(OS_IMAGE).filter(|path| !is_download(path))
         {
             queries.push((node, Question::image(&path).into()));
         }
         // A helper guest needs memory.
-        let of_scripts = [FactQuery::OsDefinitions, FactQuery::Node].map(|query| (node, query));
-        queries.extend(of_scripts.into_iter().filter(|_| runs_scripts(self, instance)));
+        let script_queries = [FactQuery::OsDefinitions, FactQuery::Node].map(|query| (node, query));
+        queries.extend(script_queries.into_iter().filter(|_| runs_scripts(self, instance)));
         Ok(queries)
     }
 
@@ -123,15 +124,17 @@ impl LogicalUnit for InstanceReinstall {
         guest::not_elsewhere(state, facts, instance, None)?;
         crate::steps::growth::check_finished(instance)?;
         let osparams = osparams(self, instance);
-        self.os_type.iter().try_for_each(|os| os::check_allowed(state, os))?;
+        if let Some(os) = &self.os_type {
+            os::check_allowed(state, os)?;
+        }
         let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
         let private = changed_private(
             &instance.osparams_private,
             self.osparams.iter(),
             &self.osparams_private,
         );
-        let all = OsParams::new(&osparams, &private, &self.osparams_secret);
-        all.check().and_then(|()| all.check_owner(&os))?;
+        let params = OsParams::new(&osparams, &private, &self.osparams_secret);
+        params.check().and_then(|()| params.check_owner(&os))?;
         let differs = os != instance.os
             || osparams != instance.osparams
             || private != instance.osparams_private;
@@ -144,7 +147,7 @@ impl LogicalUnit for InstanceReinstall {
             ..instance.clone()
         };
         crate::image::check_parameters(guest::cluster(state)?, &new)?;
-        let image = Imaging::of((state, facts), (&new, node), &self.osparams_secret)?;
+        let image = Imaging::of(state, facts, &new, node, &self.osparams_secret)?;
         if image.is_none() && !runs_scripts(self, &instance) {
             return Err(wrong_input(format!(
                 "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
@@ -153,8 +156,8 @@ impl LogicalUnit for InstanceReinstall {
         let scripts = || {
             // A variant that was forced earlier remains accepted.
             let force = self.force_variant || self.os_type.is_none();
-            let how = (force, Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]));
-            Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, how)
+            let timeouts = Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]);
+            Scripts::to_install(state, facts, &new, node, &self.osparams_secret, force, timeouts)
         };
         let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
         let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
@@ -197,18 +200,19 @@ impl LogicalUnit for InstanceReinstall {
         let wipes = wipe_disks(others.iter().cloned(), &plan.node);
         steps.extend(Replicas::among(others, plan.node.uuid).written(wipes));
         if let Some(scripts) = &plan.scripts {
-            let says = "Running the instance OS create scripts...";
-            steps.extend(scripts.run(OsScript::Create, |step| step.says(says)));
+            let message = "Running the instance OS create scripts...";
+            steps.extend(scripts.run(OsScript::Create, |step| step.says(message)));
         }
         if let Some((os, osparams)) = plan.os.clone() {
-            let says =
+            let message =
                 (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));
             let osparams_private = plan.private.clone();
             let change = InstanceChange::Os { os, osparams, osparams_private };
             let instance = plan.instance.uuid;
             // The earlier steps have changed the serial.
-            let act = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
-            steps.push(Step::new("change the OS of the instance", act).says_if(says));
+            let action =
+                Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
+            steps.push(Step::new("change the OS of the instance", action).says_if(message));
         }
         steps.push(plan.mark_usable());
         steps
@@ -233,9 +237,9 @@ fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
 
 /// Returns Ganeti's log lines for imaging: the image, if the opcode names one, and the target disk.
 fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
-    let given = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
+    let image_line = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
     let imaging = guest::imaging(&plan.instance, &plan.node, &plan.disk);
-    given.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
+    image_line.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the instance's OS parameters with the opcode's changes. Choosing one of the cluster's

@@ -34,10 +34,11 @@ impl LogicalUnit for InstanceRelocate {
         } else if primary.uuid == secondary.uuid {
             return Err(wrong_input("The secondary node cannot be the primary node"));
         }
-        check_usable(primary).and(check_usable(secondary))?;
+        check_usable(primary)?;
+        check_usable(secondary)?;
         let mut plan = FollowUps::default();
-        let nodes = [primary, secondary].map(|it| it.name.clone());
-        evacuation::add_job(&mut plan, state, (instance, &nodes), false);
+        let nodes = [primary, secondary].map(|node| node.name.clone());
+        evacuation::add_job(&mut plan, state, instance, &nodes, false);
         if plan.jobs.is_empty() {
             return Err(wrong_state(format!(
                 "Instance {} is already on these nodes",

@@ -78,11 +78,13 @@ impl LogicalUnit for InstanceRemove {
         }
         steps.push(guest::stop_step(instance, self.shutdown_timeout.0, self.ignore_failures));
         let stop = |stray| guest::stop_stray(instance, stray, self.shutdown_timeout.0);
-        steps.extend(plan.strays.iter().map(stop).map(|s| s.may_fail_if(self.ignore_failures)));
+        steps.extend(
+            plan.strays.iter().map(stop).map(|step| step.may_fail_if(self.ignore_failures)),
+        );
         steps.extend(instance.disks.iter().flat_map(|disk| remove_disk(instance, disk, self)));
         let name = format!("remove instance {}", instance.name);
-        let act = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
-        steps.push(Step::new(name, act));
+        let action = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
+        steps.push(Step::new(name, action));
         steps
     }
 }

@@ -33,7 +33,8 @@ fn name_check(op: &InstanceRename) -> NameCheck<'_> {
 pub(crate) fn give_to(
     instance: &Instance,
     disk: &mut Disk,
-    (old_owner, new_owner): (&InstanceName, &InstanceName),
+    old_owner: &InstanceName,
+    new_owner: &InstanceName,
 ) -> Option<Step> {
     let location = disk.location.for_owner(new_owner).filter(|_| old_owner != new_owner)?;
     let old = instance.volume(disk, instance.primary);
@@ -64,7 +65,7 @@ fn runs_script(instance: &Instance) -> bool {
 /// Returns the instance with its new name, and the steps that rename its disks.
 fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
     let mut new = Instance { name: name.clone(), ..old.clone() };
-    let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, (&old.name, name)));
+    let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, &old.name, name));
     let steps = steps.collect();
     (new, steps)
 }
@@ -94,7 +95,7 @@ impl LogicalUnit for InstanceRename {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         // As in Ganeti, renaming an instance to its current name only reruns the script.
-        if state.instance_by_name(&self.new_name).is_some_and(|it| it.uuid != instance.uuid) {
+        if state.instance_by_name(&self.new_name).is_some_and(|other| other.uuid != instance.uuid) {
             let text = format!("Instance '{}' is already in the cluster", self.new_name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
@@ -103,14 +104,14 @@ impl LogicalUnit for InstanceRename {
         let scripts = || {
             let new = renamed(instance, &self.new_name).0;
             let node = guest::primary(state, instance)?;
-            let (scripts, _) = Scripts::of((state, facts), (&new, node), &SecretParams::default())?;
+            let (scripts, _) = Scripts::of(state, facts, &new, node, &SecretParams::default())?;
             Ok::<_, Fault>(scripts.with("OLD_INSTANCE_NAME", &instance.name))
         };
         let (scripts, warning) = match runs_script(instance).then(scripts).transpose() {
             Ok(scripts) => (scripts, None),
             Err(fault) => {
-                let why = fault.one_line();
-                (None, Some(format!(" - WARNING: The guest keeps its host name: {why}")))
+                let reason = fault.one_line();
+                (None, Some(format!(" - WARNING: The guest keeps its host name: {reason}")))
             }
         };
         Ok(Plan { instance: instance.as_ref().clone(), scripts, warning })
@@ -132,7 +133,7 @@ impl LogicalUnit for InstanceRename {
         let change = InstanceChange::Rename { name: new.name, disks: new.disks };
         let change = guest::change(instance.uuid, instance.serial, change);
         steps.push(Step::new(name, change).says_if(warning.clone()).settles());
-        let script = scripts.iter().flat_map(|it| it.run(OsScript::Rename, |step| step));
+        let script = scripts.iter().flat_map(|scripts| scripts.run(OsScript::Rename, |step| step));
         steps.extend(script.map(Step::may_fail));
         steps
     }

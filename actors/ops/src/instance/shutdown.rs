@@ -71,10 +71,12 @@ impl LogicalUnit for InstanceShutdown {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::new();
         if !self.no_remember && plan.instance.admin_state == AdminState::Up {
-            let says = plan.offline.then(|| NODE_OFFLINE.to_owned());
-            steps.push(guest::mark_down_step(&plan.instance).says_if(says));
+            let message = plan.offline.then(|| NODE_OFFLINE.to_owned());
+            steps.push(guest::mark_down_step(&plan.instance).says_if(message));
         }
-        steps.extend(plan.strays.iter().filter_map(|s| guest::note_stray(&plan.instance, s)));
+        steps.extend(
+            plan.strays.iter().filter_map(|stray| guest::note_stray(&plan.instance, stray)),
+        );
         if !plan.offline {
             steps.push(guest::stop_step(&plan.instance, self.timeout.0, false));
         }

@@ -21,8 +21,9 @@ pub struct Subject {
 
 impl Subject {
     pub(crate) fn find(instance: &Instance, name: &str) -> Result<Self, Fault> {
-        let Some(snapshot) = instance.snapshots.iter().find(|it| it.name == name) else {
-            let known = some_names(instance.snapshots.iter().map(|it| it.name.clone()));
+        let Some(snapshot) = instance.snapshots.iter().find(|snapshot| snapshot.name == name)
+        else {
+            let known = some_names(instance.snapshots.iter().map(|snapshot| snapshot.name.clone()));
             let known = known.unwrap_or_else(|| "none".to_owned());
             let text =
                 format!("instance {} has no snapshot {name}; it has: {known}", instance.name);
@@ -44,12 +45,18 @@ impl Subject {
 
     /// Returns the step that stores `updated` in the configuration, or removes the snapshot from it
     /// if `updated` is `None`.
-    pub(crate) fn record(&self, as_it_is: Option<Snapshot>) -> Step {
-        let mut all = self.instance.snapshots.clone();
-        let at = all.iter().position(|it| it.uuid == self.snapshot.uuid);
-        let verb = if as_it_is.is_some() { "record" } else { "forget" };
-        all.splice(at.map_or(all.len()..all.len(), |at| at..at + 1), as_it_is).for_each(drop);
-        let change = InstanceChange::Snapshots(all);
+    pub(crate) fn record(&self, updated: Option<Snapshot>) -> Step {
+        let mut snapshots = self.instance.snapshots.clone();
+        let index = snapshots.iter().position(|snapshot| snapshot.uuid == self.snapshot.uuid);
+        let verb = if updated.is_some() { "record" } else { "forget" };
+        match (index, updated) {
+            (Some(index), Some(updated)) => snapshots[index] = updated,
+            (Some(index), None) => {
+                snapshots.remove(index);
+            }
+            (None, updated) => snapshots.extend(updated),
+        }
+        let change = InstanceChange::Snapshots(snapshots);
         let delta =
             ConfigDelta::InstanceChange { instance: self.instance.uuid, expected: None, change };
         Step::new(format!("{verb} snapshot {}", self.snapshot.name), Act::change(delta))
@@ -67,14 +74,18 @@ pub(crate) fn check_none<'a>(
     disks: impl IntoIterator<Item = &'a Disk>,
 ) -> Result<(), Fault> {
     let ids: Vec<_> = disks.into_iter().map(|disk| disk.uuid).collect();
-    let hit = instance.snapshots.iter().filter(|it| it.disks.iter().any(|id| ids.contains(id)));
-    some_names(hit.map(|it| it.name.clone())).map_or(Ok(()), |names| {
-        Err(wrong_state(format!(
-            "this would lose snapshots of instance {0}: {names}; first remove them with \
-             `gnt-instance remove-snapshot {0} NAME`",
-            instance.name
-        )))
-    })
+    let affected = instance
+        .snapshots
+        .iter()
+        .filter(|snapshot| snapshot.disks.iter().any(|id| ids.contains(id)));
+    let Some(names) = some_names(affected.map(|snapshot| snapshot.name.clone())) else {
+        return Ok(());
+    };
+    Err(wrong_state(format!(
+        "this would lose snapshots of instance {0}: {names}; first remove them with \
+         `gnt-instance remove-snapshot {0} NAME`",
+        instance.name
+    )))
 }
 
 pub(crate) mod remove;

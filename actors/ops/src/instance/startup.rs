@@ -81,15 +81,15 @@ impl LogicalUnit for InstanceStartup {
             return Ok(Vec::new());
         }
         let node = guest::primary(state, instance)?;
-        let for_now = for_this_run(self, instance)?;
-        let spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
-        let mut asked = vec![
+        let effective = for_this_run(self, instance)?;
+        let spec = guest::spec(state, &effective, state.next_epoch(instance))?;
+        let mut queries = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
             (node.uuid, Question::can_run(spec).into()),
         ];
-        asked.extend(guest::elsewhere_queries(state, instance));
-        Ok(asked)
+        queries.extend(guest::elsewhere_queries(state, instance));
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -98,20 +98,20 @@ impl LogicalUnit for InstanceStartup {
             guest::not_offline(instance)?;
         }
         let cluster = guest::cluster(state)?;
-        let for_now = for_this_run(self, instance)?;
-        let mut spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
-        let home = guest::primary_even_if_offline(state, instance)?;
+        let effective = for_this_run(self, instance)?;
+        let mut spec = guest::spec(state, &effective, state.next_epoch(instance))?;
+        let primary = guest::primary_even_if_offline(state, instance)?;
         if is_unwanted(self, instance) {
             return Ok(Plan {
                 runs: true,
                 is_up: true,
-                ..Plan::only_in_the_log(spec, instance, home)
+                ..Plan::only_in_the_log(spec, instance, primary)
             });
         }
         if only_marks(self, state, instance)? {
-            return Ok(Plan { offline: true, ..Plan::only_in_the_log(spec, instance, home) });
+            return Ok(Plan { offline: true, ..Plan::only_in_the_log(spec, instance, primary) });
         }
-        guest::check_parameters(cluster, &for_now)?;
+        guest::check_parameters(cluster, &effective)?;
         let node = guest::primary(state, instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let report = guest::running(facts, instance, node)?;
@@ -126,7 +126,7 @@ impl LogicalUnit for InstanceStartup {
             spec.epoch = instance.run_epoch;
         } else {
             spec.balloon =
-                guest::can_run(state, facts, node, &spec, memory::least(state, &for_now))?;
+                guest::can_run(state, facts, node, &spec, memory::least(state, &effective))?;
         }
         Ok(Plan {
             paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),
@@ -161,14 +161,14 @@ impl LogicalUnit for InstanceStartup {
         if plan.offline {
             let up = InstanceChange::AdminState(AdminState::Up);
             let step = change(up, "mark instance as up").says(NODE_OFFLINE);
-            return remember.then_some(step).into_iter().collect();
+            return if remember { vec![step] } else { Vec::new() };
         }
         if plan.runs {
             let up = InstanceChange::AdminState(AdminState::Up);
             let mark = (remember && !plan.is_up).then(|| change(up, "mark instance as up"));
-            let goes_on = plan.paused && !self.startup_paused;
-            let go_on = goes_on.then(|| guest::continue_step(&plan.spec, &plan.node));
-            return mark.into_iter().chain(go_on).collect();
+            let should_resume = plan.paused && !self.startup_paused;
+            let resume = should_resume.then(|| guest::continue_step(&plan.spec, &plan.node));
+            return mark.into_iter().chain(resume).collect();
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
         let mut steps = plan.leftovers.clone();
@@ -212,10 +212,11 @@ fn only_marks(
 }
 
 /// Fails with `WrongInput` if a memory size or the vCPU count is 0.
-fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
-    let zero = [("maxmem", be.maxmem), ("minmem", be.minmem), ("vcpus", be.vcpus)]
-        .into_iter()
-        .find_map(|(name, value)| (value == Some(0)).then_some(name));
+fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
+    let zero =
+        [("maxmem", beparams.maxmem), ("minmem", beparams.minmem), ("vcpus", beparams.vcpus)]
+            .into_iter()
+            .find_map(|(name, value)| (value == Some(0)).then_some(name));
     match zero {
         Some(name) => {
             let text = format!("beparams: {name} must not be 0");
@@ -227,12 +228,12 @@ fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
 
 /// Returns the instance with the opcode's temporary parameters applied.
 fn for_this_run(op: &InstanceStartup, instance: &Instance) -> Result<Instance, Fault> {
-    let mut for_now = instance.clone();
-    op.hvparams.put_into(&mut for_now.hvparams).map_err(|error| guest::refused(&error))?;
+    let mut effective = instance.clone();
+    op.hvparams.put_into(&mut effective.hvparams).map_err(|error| guest::refused(&error))?;
     for (name, text) in op.beparams.rows() {
-        for_now.beparams.set(name, &text).map_err(|error| guest::refused(&error))?;
+        effective.beparams.set(name, &text).map_err(|error| guest::refused(&error))?;
     }
-    Ok(for_now)
+    Ok(effective)
 }
 
 #[cfg(test)]

@@ -24,8 +24,10 @@ const ENVELOPE_BYTES: usize = 64 * 1024;
 
 /// Returns everything that another cluster would take over from this one.
 pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
-    fn all<'a, T: Clone + 'a>(objects: impl Iterator<Item = &'a std::sync::Arc<T>>) -> Vec<T> {
-        objects.map(|it| T::clone(it)).collect()
+    fn clone_all<'a, T: Clone + 'a>(
+        objects: impl Iterator<Item = &'a std::sync::Arc<T>>,
+    ) -> Vec<T> {
+        objects.map(|object| T::clone(object)).collect()
     }
     Ok(Holdings {
         cluster: Cluster::clone(guest::cluster(state)?),
@@ -33,13 +35,13 @@ pub fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
         level: state.level,
         is_merging: state.is_merging(),
         successor: state.successor.clone(),
-        groups: all(state.groups.values()),
-        networks: all(state.networks.values()),
-        nodes: all(state.nodes.values()),
-        instances: all(state.instances.values()),
-        detached: all(state.detached.values()),
+        groups: clone_all(state.groups.values()),
+        networks: clone_all(state.networks.values()),
+        nodes: clone_all(state.nodes.values()),
+        instances: clone_all(state.instances.values()),
+        detached: clone_all(state.detached.values()),
         replicas: state.replicas.clone().into_iter().collect(),
-        repositories: all(state.repositories.values()),
+        repositories: clone_all(state.repositories.values()),
         os_private: state.os_private.clone().into_iter().collect(),
         n_filters: state.filters.len(),
     })
@@ -59,13 +61,13 @@ struct Draft<'a> {
 /// has no conflicts.
 pub fn plan(
     state: &ClusterState,
-    asked: &Merge,
+    request: &Merge,
     at: Timestamp,
 ) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
     let ours = guest::cluster(state)?;
-    let theirs = &asked.holdings.cluster;
+    let theirs = &request.holdings.cluster;
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
-    match &asked.holdings.successor {
+    match &request.holdings.successor {
         _ if ours.uuid == theirs.uuid => {
             return refuse(format!(
                 "the certificate is for this cluster, {}; make one in the other",
@@ -75,14 +77,14 @@ pub fn plan(
         Some(other) if other.uuid != ours.uuid => {
             return refuse(format!("cluster {} was merged into {}", theirs.name, other.name));
         }
-        None if !asked.dry_run => {
+        None if !request.dry_run => {
             return refuse(format!("cluster {} is still in service", theirs.name));
         }
         _ if state.has_ended() => return refuse(format!("cluster {} has ended", ours.name)),
         _ => {}
     }
     let report = MergeReport::default();
-    let mut draft = Draft { asked, state: state.clone(), deltas: Vec::new(), report, at };
+    let mut draft = Draft { asked: request, state: state.clone(), deltas: Vec::new(), report, at };
     draft.readiness(ours);
     draft.settings(ours);
     draft.objects();
@@ -90,7 +92,7 @@ pub fn plan(
     let tags =
         ConfigDelta::Tags { object: Tagged::Cluster, add: vec![added], remove: vec![pending] };
     draft.add(tags, "remove some of the cluster's");
-    let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |it| it.len());
+    let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |encoded| encoded.len());
     if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
         draft.conflict(format!(
             "its configuration is larger than {} MiB; move some instances first, with `gnt-backup \
@@ -114,7 +116,7 @@ impl Draft<'_> {
             (holdings.is_merging, "it is taking over another cluster; finish that merge first"),
             (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),
         ];
-        for (_, text) in obstacles.into_iter().filter(|(holds, _)| *holds) {
+        for (_, text) in obstacles.into_iter().filter(|(applies, _)| *applies) {
             self.conflict(text.to_owned());
         }
     }

@@ -30,25 +30,28 @@ impl Draft<'_> {
         let tags = MergeTags::of(holdings.cluster.uuid);
         let n_conflicts = self.report.conflicts.len();
         let networks: Ids<_> =
-            holdings.networks.iter().map(|it| (it.uuid, self.network(it))).collect();
-        let groups: Ids<_> =
-            holdings.groups.iter().map(|it| (it.uuid, self.group(it, &networks))).collect();
+            holdings.networks.iter().map(|network| (network.uuid, self.network(network))).collect();
+        let groups: Ids<_> = holdings
+            .groups
+            .iter()
+            .map(|group| (group.uuid, self.group(group, &networks)))
+            .collect();
         for node in &holdings.nodes {
             self.node(node, groups.get(&node.group).copied().unwrap_or(node.group), &tags);
         }
         // If a node or network was rejected, everything on it would be too, and hide the cause.
-        let are_placed = self.report.conflicts.len() == n_conflicts;
-        for image in holdings.cluster.images.iter().filter(|_| are_placed) {
+        let has_no_conflicts = self.report.conflicts.len() == n_conflicts;
+        for image in holdings.cluster.images.iter().filter(|_| has_no_conflicts) {
             let delta = ConfigDelta::Image(ImageChange::Add(Box::new(image.clone())));
             self.add(delta, "`gnt-image remove` does that");
         }
         let mut ports = Ports::new(self);
         for instance in &holdings.instances {
-            if self.check_instance(instance) && are_placed {
-                self.instance(instance.clone(), (&networks, &mut ports), &tags);
+            if self.check_instance(instance) && has_no_conflicts {
+                self.instance(instance.clone(), &networks, &mut ports, &tags);
             }
         }
-        for mut detached in holdings.detached.iter().filter(|_| are_placed).cloned() {
+        for mut detached in holdings.detached.iter().filter(|_| has_no_conflicts).cloned() {
             ports.renumber(&mut detached.disk);
             self.add(ConfigDelta::DiskDetach(Box::new(detached)), "remove some DRBD disks");
         }
@@ -63,22 +66,31 @@ impl Draft<'_> {
     /// Adds a network. Networks with the same name and addresses are combined, so that no address
     /// is assigned twice.
     fn network(&mut self, theirs: &Network) -> NetworkUuid {
-        let mut all = self.state.networks.values();
-        let addresses = |it: &Network| (it.subnet, it.gateway, it.subnet6, it.gateway6);
-        let is_same = |it: &Network| it.name == theirs.name && addresses(it) == addresses(theirs);
-        let ours = all.find(|it| is_same(it));
-        let expected = ours.map(|it| it.serial);
+        let mut networks = self.state.networks.values();
+        let addresses = |network: &Network| {
+            (network.subnet, network.gateway, network.subnet6, network.gateway6)
+        };
+        let is_same = |network: &Network| {
+            network.name == theirs.name && addresses(network) == addresses(theirs)
+        };
+        let ours = networks.find(|network| is_same(network));
+        let expected = ours.map(|network| network.serial);
         let mut network = ours.map_or(theirs, AsRef::as_ref).clone();
-        theirs.reserved.ranges().iter().for_each(|range| network.reserved.insert(*range));
+        for range in theirs.reserved.ranges() {
+            network.reserved.insert(*range);
+        }
         let uuid = network.uuid;
-        let covers = |one: &Network, other: &Network| {
-            one.main_subnet()
-                .zip(other.main_subnet())
-                .is_some_and(|(a, b)| a.range().covers(b.range()))
+        let covers = |outer: &Network, inner: &Network| {
+            outer
+                .main_subnet()
+                .zip(inner.main_subnet())
+                .is_some_and(|(outer, inner)| outer.range().covers(inner.range()))
         };
         for own in self.state.networks.values().filter(|own| own.name != theirs.name) {
-            let text = || format!("its network {} overlaps network {}", theirs.name, own.name);
-            self.report.warnings.extend((covers(own, theirs) || covers(theirs, own)).then(text));
+            if covers(own, theirs) || covers(theirs, own) {
+                let text = format!("its network {} overlaps network {}", theirs.name, own.name);
+                self.report.warnings.push(text);
+            }
         }
         let advice = "it has other addresses, so rename one with `gnt-network rename`";
         self.add(ConfigDelta::NetworkSet { expected, network: Box::new(network) }, advice);
@@ -88,9 +100,10 @@ impl Draft<'_> {
     fn group(&mut self, theirs: &NodeGroup, networks: &Ids<NetworkUuid>) -> GroupUuid {
         let mut group = theirs.clone();
         let connections = std::mem::take(&mut group.networks).into_iter();
-        group.networks =
-            connections.map(|(id, it)| (networks.get(&id).copied().unwrap_or(id), it)).collect();
-        let ours = self.state.groups.values().find(|it| it.name == group.name).cloned();
+        group.networks = connections
+            .map(|(id, params)| (networks.get(&id).copied().unwrap_or(id), params))
+            .collect();
+        let ours = self.state.groups.values().find(|ours| ours.name == group.name).cloned();
         match (ours, self.asked.groups) {
             (Some(ours), Some(SameGroups::Merge)) => {
                 self.join_groups(&ours, group);
@@ -112,18 +125,19 @@ impl Draft<'_> {
         let group = ours.uuid;
         let Some(cluster) = self.state.cluster.clone() else { return };
         // Compare the values that nodes inherit, whichever level sets them.
-        let [own, other] = [ours, &theirs].map(|it| {
-            let inherited = Defaults { cluster: &cluster, group: Some(it) };
+        let [own, other] = [ours, &theirs].map(|node_group| {
+            let inherited = Defaults { cluster: &cluster, group: Some(node_group) };
             let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
             let disks = BTreeMap::from_iter(
-                templates.map(|it| (it, inherited.disk_overrides().filled_json(it))),
+                templates
+                    .map(|template| (template, inherited.disk_overrides().filled_json(template))),
             );
             json!({
-                "alloc_policy": it.settings.alloc_policy,
+                "alloc_policy": node_group.settings.alloc_policy,
                 "ndparams": inherited.node_parameters(&Default::default()).to_json(),
                 "diskparams": disks,
                 "ipolicy": inherited.policy(),
-                "tags": it.tags,
+                "tags": node_group.tags,
             })
         });
         for difference in differences(&format!("group {name}"), &own, &other) {
@@ -156,7 +170,7 @@ impl Draft<'_> {
             (theirs.drained, "drained"),
             (theirs.is_in_maintenance(), "in maintenance"),
         ];
-        if let Some((_, state)) = states.into_iter().find(|(holds, _)| *holds) {
+        if let Some((_, state)) = states.into_iter().find(|(applies, _)| *applies) {
             self.conflict(format!("node {name} is {state}; put it back into service or remove it"));
         }
         let is_candidate = theirs.role() == NodeRole::Candidate;
@@ -196,7 +210,8 @@ impl Draft<'_> {
     fn instance(
         &mut self,
         mut instance: Instance,
-        (networks, ports): (&Ids<NetworkUuid>, &mut Ports),
+        networks: &Ids<NetworkUuid>,
+        ports: &mut Ports,
         tags: &MergeTags,
     ) {
         let was_up = instance.admin_state == AdminState::Up;
@@ -207,17 +222,20 @@ impl Draft<'_> {
         for network in instance.nics.iter_mut().filter_map(|nic| nic.network.as_mut()) {
             *network = networks.get(network).copied().unwrap_or(*network);
         }
-        if let Some(port) = instance.network_port.as_mut().filter(|it| ports.ours.contains(it)) {
+        if let Some(port) = instance.network_port.as_mut().filter(|port| ports.ours.contains(port))
+        {
             *port = ports.take(PORT_LAST).unwrap_or(*port);
         }
-        instance.disks.iter_mut().for_each(|disk| ports.renumber(disk));
+        for disk in &mut instance.disks {
+            ports.renumber(disk);
+        }
         let advice = format!("change instance {} with `gnt-instance modify`", instance.name);
         self.add(ConfigDelta::InstanceAdd(Box::new(instance)), &advice);
     }
 }
 
-fn tagged(own: &[String], pending: &String, more: Option<&String>) -> Vec<String> {
-    sorted_tags(&Vec::from_iter(own.iter().chain([pending]).chain(more).cloned()))
+fn tagged(tags: &[String], pending: &String, extra: Option<&String>) -> Vec<String> {
+    sorted_tags(&Vec::from_iter(tags.iter().chain([pending]).chain(extra).cloned()))
 }
 
 /// Reassigns ports that collide, since both clusters allocate from the same range. If no port is
@@ -232,7 +250,7 @@ impl Ports {
         let holdings = &draft.asked.holdings;
         let ours: BTreeSet<u16> = draft.state.network_ports.keys().copied().collect();
         let mut theirs = BTreeSet::from_iter(holdings.instances.iter().flat_map(Instance::ports));
-        theirs.extend(holdings.detached.iter().flat_map(|it| it.disk.location.ports()));
+        theirs.extend(holdings.detached.iter().flat_map(|detached| detached.disk.location.ports()));
         let is_free = |port: &u16| !ours.contains(port) && !theirs.contains(port);
         Self { free: (PORT_FIRST..=PORT_SPARE_LAST).filter(is_free).collect(), ours }
     }

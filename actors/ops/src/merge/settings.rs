@@ -24,8 +24,10 @@ impl Draft<'_> {
         own.reserved_lvs.extend(other.reserved_lvs.iter().filter(is_new).cloned());
         match (&own.communication_network, &other.communication_network) {
             (None, network) => own.communication_network.clone_from(network),
-            (Some(one), Some(other)) if one != other => {
-                self.differs(format!("the communication network is {one} here and {other} there"));
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                self.differs(format!(
+                    "the communication network is {ours} here and {theirs} there"
+                ));
             }
             _ => {}
         }
@@ -73,8 +75,9 @@ impl Draft<'_> {
                 ));
             }
         }
-        let detached = holdings.detached.iter().map(|it| it.disk.template());
-        let used: BTreeSet<_> = instances.map(|it| it.disk_template).chain(detached).collect();
+        let detached = holdings.detached.iter().map(|detached| detached.disk.template());
+        let used: BTreeSet<_> =
+            instances.map(|instance| instance.disk_template).chain(detached).collect();
         for template in used {
             if template.features().pool_has_owner {
                 // A shared directory is marked with its owning cluster, so ours cannot be the same.
@@ -101,19 +104,22 @@ impl Draft<'_> {
             let name = &repository.name;
             match self.state.repositories.get(name) {
                 Some(own) if content(own) == content(repository) => {
-                    let text = format!("repository {name} keeps this cluster's schedule and tag");
-                    let is_same = own.schedule == repository.schedule && own.tag == repository.tag;
-                    self.report.warnings.extend((!is_same).then_some(text));
+                    if own.schedule != repository.schedule || own.tag != repository.tag {
+                        let text =
+                            format!("repository {name} keeps this cluster's schedule and tag");
+                        self.report.warnings.push(text);
+                    }
                 }
                 Some(_) => self.conflict(format!(
                     "both clusters have a repository {name}, with different places, keys or \
                      retention; add one again under another name"
                 )),
                 None => {
-                    let has_all = !repository.schedule.is_empty() && repository.tag.is_none();
-                    let text =
-                        format!("repository {name} will back up this cluster's instances too");
-                    self.report.warnings.extend(has_all.then_some(text));
+                    if !repository.schedule.is_empty() && repository.tag.is_none() {
+                        let text =
+                            format!("repository {name} will back up this cluster's instances too");
+                        self.report.warnings.push(text);
+                    }
                     let set = RepositoryChange::Set(Box::new(repository.clone()));
                     self.add(ConfigDelta::Repository(set), "remove a repository");
                 }
@@ -142,12 +148,12 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
     let mut hvparams = json!({});
     let mut diskparams = json!({});
     for kind in
-        cluster.enabled_hypervisors.iter().filter(|it| other.enabled_hypervisors.contains(it))
+        cluster.enabled_hypervisors.iter().filter(|kind| other.enabled_hypervisors.contains(kind))
     {
         hvparams[kind.as_str()] = json!(cluster.hvparams)[kind.as_str()].take();
     }
     let templates = cluster.enabled_disk_templates.iter();
-    for template in templates.filter(|it| other.enabled_disk_templates.contains(it)) {
+    for template in templates.filter(|template| other.enabled_disk_templates.contains(template)) {
         diskparams[template.as_str()] = settings.diskparams.filled_json(template.as_str());
     }
     let mut policy = json!(cluster.policy);
@@ -177,9 +183,9 @@ pub(super) fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<Strin
         return Vec::from_iter((ours != theirs).then(differs));
     };
     let keys: BTreeSet<&String> = own.keys().chain(other.keys()).collect();
-    let below = |key: &String| {
+    let nested_differences = |key: &String| {
         let path = if path.is_empty() { key.clone() } else { format!("{path}/{key}") };
         differences(&path, &ours[key], &theirs[key])
     };
-    keys.into_iter().flat_map(below).collect()
+    keys.into_iter().flat_map(nested_differences).collect()
 }

@@ -15,19 +15,20 @@ use crate::rig::{NOW, Rig, instance, node, node_id};
 
 const DB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0xdb1));
 
-fn successor(rig: &Rig) -> Successor {
-    let cluster = guest::cluster(&rig.state).expect("it has one");
+fn successor(fixture: &Rig) -> Successor {
+    let cluster = guest::cluster(&fixture.state).expect("it has one");
     Successor { uuid: cluster.uuid, name: cluster.name.clone() }
 }
 
-fn merge(rig: &Rig) -> Merge {
+fn merge(fixture: &Rig) -> Merge {
     let mut other = holdings(&Rig::new().state).expect("a cluster");
     other.cluster.uuid = ClusterUuid(Uuid::from_u128(0xea57));
     other.cluster.name = ClusterName::new("east").expect("valid");
-    other.successor = Some(successor(rig));
+    other.successor = Some(successor(fixture));
     let group = GroupUuid(Uuid::from_u128(0xea58));
     other.groups[0].uuid = group;
-    other.nodes = [4, 5].map(|it| Node { group, master_candidate: it == 4, ..node(it) }).into();
+    other.nodes =
+        [4, 5].map(|number| Node { group, master_candidate: number == 4, ..node(number) }).into();
     let name = InstanceName::new("db1").expect("valid");
     let admin_state = AdminState::Up;
     other.instances =
@@ -36,26 +37,26 @@ fn merge(rig: &Rig) -> Merge {
     Merge { holdings: Box::new(other), groups, is_strict: true, dry_run: false }
 }
 
-fn merged(mut rig: Rig, asked: &Merge) -> ClusterState {
-    let (report, deltas) = plan(&rig.state, asked, NOW).expect("planned");
+fn merged(mut fixture: Rig, request: &Merge) -> ClusterState {
+    let (report, deltas) = plan(&fixture.state, request, NOW).expect("planned");
     assert_eq!(report.conflicts, [""; 0]);
-    rig.config(&deltas).expect("the log accepts it");
-    rig.state
+    fixture.config(&deltas).expect("the log accepts it");
+    fixture.state
 }
 
 fn with_web1(web1: Instance) -> Rig {
-    let mut rig = Rig::new();
-    rig.config(&[ConfigDelta::InstanceAdd(Box::new(web1))]).expect("new");
-    rig
+    let mut fixture = Rig::new();
+    fixture.config(&[ConfigDelta::InstanceAdd(Box::new(web1))]).expect("new");
+    fixture
 }
 
 // covers: C258
 #[test]
 fn nodes_arrive_offline_and_instances_stopped() {
-    let rig = Rig::new();
+    let fixture = Rig::new();
     let tags = MergeTags::of(ClusterUuid(Uuid::from_u128(0xea57)));
-    let asked = merge(&rig);
-    let state = merged(rig, &asked);
+    let request = merge(&fixture);
+    let state = merged(fixture, &request);
     let node4 = &state.nodes[&node_id(4)];
     let db1 = &state.instances[&DB1];
     assert!(node4.offline && !node4.master_candidate);
@@ -68,69 +69,89 @@ fn nodes_arrive_offline_and_instances_stopped() {
 }
 
 #[test]
-fn groups_of_one_name_can_become_one() {
-    let rig = Rig::new();
-    let mut asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
+fn groups_with_the_same_name_can_be_merged() {
+    let fixture = Rig::new();
+    let mut request = Merge { groups: Some(SameGroups::Merge), ..merge(&fixture) };
     // This equals the default, so it is not a conflict.
-    asked.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
-    let state = merged(rig, &asked);
+    request.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
+    let state = merged(fixture, &request);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
 }
 
 #[test]
 fn only_ports_that_collide_change() {
-    let rig = with_web1(Instance { network_port: Some(11_007), ..instance() });
-    let mut asked = merge(&rig);
-    let db1 = &mut asked.holdings.instances[0];
+    let fixture = with_web1(Instance { network_port: Some(11_007), ..instance() });
+    let mut request = merge(&fixture);
+    let db1 = &mut request.holdings.instances[0];
     db1.secondary = Some(node_id(5));
     for (disk, minor) in db1.disks.iter_mut().zip([7, 0]) {
         let link = Box::new(DrbdLink { minor, port: 11_000 + minor, ..DrbdLink::default() });
         let [group, name, meta_group, meta_name] = ["vg", "a", "vg", "b"].map(str::to_owned);
         disk.location = DiskLocation::Drbd { group, name, meta_group, meta_name, link };
     }
-    let state = merged(rig, &asked);
+    let state = merged(fixture, &request);
     let links = state.instances[&DB1].disks.iter().filter_map(|disk| disk.location.link());
-    assert_eq!(Vec::from_iter(links.map(|it| (it.minor, it.port))), [(1, 11_001), (0, 11_000)]);
+    assert_eq!(
+        Vec::from_iter(links.map(|link| (link.minor, link.port))),
+        [(1, 11_001), (0, 11_000)]
+    );
 }
 
 #[test]
 fn each_obstacle_is_one_conflict() {
     type Change = fn(&mut Merge);
     let cases: [(Change, &str); 11] = [
-        (|it| it.holdings.level += 1, "another state level"),
-        (|it| it.holdings.is_merging = true, "finish that merge first"),
-        (|it| it.groups = None, "--groups merge"),
+        (|request| request.holdings.level += 1, "another state level"),
+        (|request| request.holdings.is_merging = true, "finish that merge first"),
+        (|request| request.groups = None, "--groups merge"),
         (
-            |it| it.holdings.instances[0].name = instance().name,
+            |request| request.holdings.instances[0].name = instance().name,
             "both clusters have an instance web1",
         ),
-        (|it| it.holdings.nodes[0].name = node(2).name, "node node2 is already"),
-        (|it| it.holdings.nodes[1].address = node(2).address, "conflict with existing node node2"),
-        (|it| it.holdings.nodes[1].offline = true, "node node5 is offline"),
-        (|it| it.holdings.cluster.file_storage_dir = "/else".into(), "file_storage_dir is"),
-        (|it| it.holdings.cluster.beparams.vcpus = 7, "beparams/vcpus is 1 here and 7 there"),
+        (|request| request.holdings.nodes[0].name = node(2).name, "node node2 is already"),
         (
-            |it| it.holdings.instances[0].disk_template = DiskTemplate::SharedFile,
+            |request| request.holdings.nodes[1].address = node(2).address,
+            "conflict with existing node node2",
+        ),
+        (|request| request.holdings.nodes[1].offline = true, "node node5 is offline"),
+        (
+            |request| request.holdings.cluster.file_storage_dir = "/else".into(),
+            "file_storage_dir is",
+        ),
+        (
+            |request| request.holdings.cluster.beparams.vcpus = 7,
+            "beparams/vcpus is 1 here and 7 there",
+        ),
+        (
+            |request| request.holdings.instances[0].disk_template = DiskTemplate::SharedFile,
             "shared directory",
         ),
-        (|it| it.holdings.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc), "lxc"),
+        (
+            |request| {
+                request.holdings.instances[0].hvparams = HvOverrides::none(HypervisorKind::Lxc)
+            },
+            "lxc",
+        ),
     ];
-    let rig = with_web1(instance());
+    let fixture = with_web1(instance());
     for (change, expected) in cases {
-        let mut asked = merge(&rig);
-        change(&mut asked);
-        let conflicts = plan(&rig.state, &asked, NOW).expect("planned").0.conflicts;
-        assert!(matches!(&conflicts[..], [one] if one.contains(expected)), "{conflicts:?}");
+        let mut request = merge(&fixture);
+        change(&mut request);
+        let conflicts = plan(&fixture.state, &request, NOW).expect("planned").0.conflicts;
+        assert!(
+            matches!(&conflicts[..], [conflict] if conflict.contains(expected)),
+            "{conflicts:?}"
+        );
     }
 }
 
 #[test]
 fn a_cluster_that_is_in_service_is_not_added() {
-    let rig = Rig::new();
-    let mut asked = merge(&rig);
-    asked.holdings.successor = None;
-    let refusal = plan(&rig.state, &asked, NOW).expect_err("its guests may run");
-    assert_eq!(refusal.message, "cluster east is still in service");
+    let fixture = Rig::new();
+    let mut request = merge(&fixture);
+    request.holdings.successor = None;
+    let fault = plan(&fixture.state, &request, NOW).expect_err("its guests may run");
+    assert_eq!(fault.message, "cluster east is still in service");
 }
 
 #[test]
@@ -139,24 +160,24 @@ fn a_repository_with_another_key_is_a_conflict() {
         let secrets = [("key".to_owned(), key.to_owned())].into_iter().collect();
         Repository::new(RepositoryName::new("nfs").expect("valid"), "/backup".into(), secrets)
     };
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     let set = RepositoryChange::Set(Box::new(repository("ours")));
-    rig.config(&[ConfigDelta::Repository(set)]).expect("new");
-    let mut asked = merge(&rig);
-    asked.holdings.repositories = vec![repository("theirs")];
-    assert_eq!(plan(&rig.state, &asked, NOW).expect("planned").0.conflicts.len(), 1);
+    fixture.config(&[ConfigDelta::Repository(set)]).expect("new");
+    let mut request = merge(&fixture);
+    request.holdings.repositories = vec![repository("theirs")];
+    assert_eq!(plan(&fixture.state, &request, NOW).expect("planned").0.conflicts.len(), 1);
 }
 
 /// Applies `change`, then tries to hand over the cluster with `web1`. Returns the error, if any.
 fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
-    let mut rig = with_web1(instance());
-    let before = rig.state.revision;
-    rig.config(&[change]).expect("accepted");
-    let expected = if is_checked_again { rig.state.revision } else { before };
-    let successor = successor(&rig);
+    let mut fixture = with_web1(instance());
+    let before = fixture.state.revision;
+    fixture.config(&[change]).expect("accepted");
+    let expected = if is_checked_again { fixture.state.revision } else { before };
+    let successor = successor(&fixture);
     let epochs = vec![(instance().uuid, instance().run_epoch)];
-    let ended = rig.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
-    assert_eq!(rig.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
+    let ended = fixture.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
+    assert_eq!(fixture.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
     ended.err().map(|fault| fault.message)
 }
 
@@ -165,10 +186,10 @@ fn tag(tag: &str) -> ConfigDelta {
 }
 
 #[test]
-fn a_cluster_ends_only_as_it_was_checked_and_with_its_guests_stopped() {
+fn handover_requires_an_unchanged_cluster_with_stopped_guests() {
     let change = InstanceChange::Start { epoch: RunEpoch(9), remember: false };
     let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
-    let refusals = [
+    let errors = [
         refusal_after(start, true),
         refusal_after(tag("gantry:merge:other"), true),
         refusal_after(tag("any"), false),
@@ -180,5 +201,5 @@ fn a_cluster_ends_only_as_it_was_checked_and_with_its_guests_stopped() {
         Some("other jobs are running there"),
         None,
     ];
-    assert_eq!(refusals.each_ref().map(Option::as_deref), expected);
+    assert_eq!(errors.each_ref().map(Option::as_deref), expected);
 }

@@ -56,9 +56,10 @@ impl LogicalUnit for NetworkAdd {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
         super::check_new_name(state, "network_name", &self.network_name)?;
         let mut new = network(self, NetworkUuid(guest::derived(facts, "network", 0)), facts.now);
-        let own = state.cluster_addresses().filter(|ip| self.conflicts_check && new.covers(*ip));
-        let own: Vec<Address> = own.collect();
-        new.reserved.extend(own);
+        let cluster_ips =
+            state.cluster_addresses().filter(|ip| self.conflicts_check && new.covers(*ip));
+        let cluster_ips: Vec<Address> = cluster_ips.collect();
+        new.reserved.extend(cluster_ips);
         Ok(new)
     }
 

@@ -30,10 +30,10 @@ impl LogicalUnit for NetworkConnect {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let found = Connection::find(state, &self.network_name, &self.group_name)?;
+        let connection = Connection::find(state, &self.network_name, &self.group_name)?;
         Ok(one_stage([
-            (LockName::nodegroup(found.group.uuid), LockMode::Exclusive),
-            (LockName::network(found.network.uuid), LockMode::Shared),
+            (LockName::nodegroup(connection.group.uuid), LockMode::Exclusive),
+            (LockName::network(connection.network.uuid), LockMode::Shared),
         ]))
     }
 
@@ -52,8 +52,12 @@ impl LogicalUnit for NetworkConnect {
         let conflicts = |nic: &Nic| {
             nic.network.is_none() && nic.ip.is_some_and(|ip| network.covers(Address(ip)))
         };
-        let found = state.instances_in(plan.group.uuid).filter(|it| it.nics.iter().any(conflicts));
-        if let Some(names) = some_names(found.map(|it| &it.name)).filter(|_| self.conflicts_check) {
+        let conflicting = state
+            .instances_in(plan.group.uuid)
+            .filter(|instance| instance.nics.iter().any(conflicts));
+        if let Some(names) =
+            some_names(conflicting.map(|instance| &instance.name)).filter(|_| self.conflicts_check)
+        {
             return Err(wrong_state(format!(
                 "these instances of group {group} have addresses of network {} without belonging \
                  to it: {names}; --no-conflicts-check connects it anyway",

@@ -32,7 +32,8 @@ impl LogicalUnit for NetworkDisconnect {
         let network = &plan.network;
         let group = &plan.group;
         let users = state.instances_in(group.uuid);
-        let users = users.filter(|it| it.nics.iter().any(|nic| nic.network == Some(network.uuid)));
+        let users = users
+            .filter(|instance| instance.nics.iter().any(|nic| nic.network == Some(network.uuid)));
         let network = &network.name;
         let group = &group.name;
         if let Some(names) = some_names(users.map(|instance| &instance.name)) {

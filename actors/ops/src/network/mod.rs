@@ -87,8 +87,8 @@ impl Connection {
         let network = self.network.uuid;
         let group = self.group.uuid;
         let params = self.params.clone();
-        let act = Act::change(ConfigDelta::NetworkConnect { network, group, params });
-        Step::new(name, act).says_if(log_entry(&self.lines))
+        let action = Act::change(ConfigDelta::NetworkConnect { network, group, params });
+        Step::new(name, action).says_if(log_entry(&self.lines))
     }
 }
 

@@ -29,17 +29,21 @@ impl LogicalUnit for NetworkSetParams {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Network, Fault> {
         let old = state.find_network(&self.network_name)?;
         let mut new = Network {
-            gateway: self.gateway.map_or(old.gateway, |given| given.0),
-            subnet6: self.network6.map_or(old.subnet6, |given| given.0),
-            gateway6: self.gateway6.map_or(old.gateway6, |given| given.0),
-            mac_prefix: self.mac_prefix.map_or(old.mac_prefix, |given| given.0),
+            gateway: self.gateway.map_or(old.gateway, |value| value.0),
+            subnet6: self.network6.map_or(old.subnet6, |value| value.0),
+            gateway6: self.gateway6.map_or(old.gateway6, |value| value.0),
+            mac_prefix: self.mac_prefix.map_or(old.mac_prefix, |value| value.0),
             ..old.as_ref().clone()
         };
         if let Some(range) = self.remove_reserved_ips.iter().find(|range| !old.covers(**range)) {
             return Err(wrong_input(format!("remove_reserved_ips: {range} is not in the network")));
         }
-        self.remove_reserved_ips.iter().for_each(|range| new.reserved.remove(*range));
-        self.remove_pools.iter().for_each(|range| new.pools.remove(*range));
+        for range in &self.remove_reserved_ips {
+            new.reserved.remove(*range);
+        }
+        for range in &self.remove_pools {
+            new.pools.remove(*range);
+        }
         new.reserved.extend(self.add_reserved_ips.iter().copied());
         new.pools.extend(self.add_pools.iter().copied());
         new.check().map_err(wrong_input)?;

@@ -68,19 +68,19 @@ impl LogicalUnit for NodeAdd {
             let again = Again::decide(self, state, change)?;
             return Ok(Plan { node: None, again: Some(again) });
         }
-        let terms = &self.terms;
-        let group = check_terms(state, terms)?;
+        let options = &self.terms;
+        let group = check_terms(state, options)?;
         let uuid = self.node_uuid;
         let name = self.node_name.clone();
         let node = Node {
-            master_candidate: terms.master_capable && state.pool_has_room(),
-            master_capable: terms.master_capable,
-            vm_capable: terms.vm_capable,
-            secondary_ip: terms.secondary_ip,
-            ndparams: terms.ndparams.clone(),
-            hv_state: terms.hv_state.clone(),
-            disk_state: terms.disk_state.clone(),
-            witness: terms.witness,
+            master_candidate: options.master_capable && state.pool_has_room(),
+            master_capable: options.master_capable,
+            vm_capable: options.vm_capable,
+            secondary_ip: options.secondary_ip,
+            ndparams: options.ndparams.clone(),
+            hv_state: options.hv_state.clone(),
+            disk_state: options.disk_state.clone(),
+            witness: options.witness,
             cpu_level: self.cpu_level,
             ..Node::new(uuid, name, self.address.clone(), group, facts.now)
         };
@@ -96,14 +96,15 @@ impl LogicalUnit for NodeAdd {
 
     fn hook_env(&self, _states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
         let primary = host_of(&self.address);
-        let terms = &self.terms;
-        let secondary = terms.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
+        let options = &self.terms;
+        let secondary =
+            options.secondary_ip.map_or_else(|| primary.to_owned(), |ip| ip.to_string());
         HookEnv::about(&self.node_name)
             .set("NODE_NAME", &self.node_name)
             .set("NODE_PIP", primary)
             .set("NODE_SIP", secondary)
-            .flag("MASTER_CAPABLE", terms.master_capable)
-            .flag("VM_CAPABLE", terms.vm_capable)
+            .flag("MASTER_CAPABLE", options.master_capable)
+            .flag("VM_CAPABLE", options.vm_capable)
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
@@ -115,9 +116,9 @@ impl LogicalUnit for NodeAdd {
             return again.steps(&self.node_name, redeem);
         }
         let Some(node) = &plan.node else { return Vec::new() };
-        let act = Act::Config(vec![redeem, ConfigDelta::NodeAdd(Box::new(node.clone()))]);
-        let says = format!("* adding node {} to the cluster", node.name);
-        vec![Step::new(format!("add node {}", node.name), act).says(says)]
+        let action = Act::Config(vec![redeem, ConfigDelta::NodeAdd(Box::new(node.clone()))]);
+        let message = format!("* adding node {} to the cluster", node.name);
+        vec![Step::new(format!("add node {}", node.name), action).says(message)]
     }
 }
 
@@ -126,11 +127,11 @@ impl LogicalUnit for NodeAdd {
 ///
 /// It is called when the token is issued, so that the operator sees errors immediately, and again
 /// when the node joins, because the cluster may have changed in the meantime.
-pub fn check_terms(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
+pub fn check_terms(state: &ClusterState, options: &NodeTerms) -> Result<GroupUuid, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
-    terms.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
-    let group = group_of(state, terms)?;
-    let Some(secondary) = terms.secondary_ip else {
+    options.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
+    let group = group_of(state, options)?;
+    let Some(secondary) = options.secondary_ip else {
         let version =
             state.cluster.as_ref().and_then(|cluster| cluster.settings.primary_ip_version);
         if version == Some(6) {
@@ -152,8 +153,8 @@ pub fn check_terms(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid,
 /// Ganeti's message. Either all nodes have a secondary IP or none does.
 const NO_SECONDARY: &str = "The master has a secondary ip but the new node doesn't have one";
 
-fn group_of(state: &ClusterState, terms: &NodeTerms) -> Result<GroupUuid, Fault> {
-    match (terms.group, state.groups.len()) {
+fn group_of(state: &ClusterState, options: &NodeTerms) -> Result<GroupUuid, Fault> {
+    match (options.group, state.groups.len()) {
         (Some(group), _) if state.groups.contains_key(&group) => Ok(group),
         (Some(group), _) => {
             let text = format!("Node group '{group}' not found");
@@ -188,13 +189,15 @@ fn conflict(node: &Node) -> Fault {
 /// Checks that `address` has the form `host:port` and can identify a node's daemon.
 pub(super) fn check_address(address: &str) -> Result<(), Fault> {
     // Debian resolves every host's own name to 127.0.1.1.
-    let is_anybodys = |ip: IpAddr| ip.is_unspecified() || ip == IpAddr::from([127, 0, 1, 1]);
+    let is_ambiguous = |ip: IpAddr| ip.is_unspecified() || ip == IpAddr::from([127, 0, 1, 1]);
     match address.rsplit_once(':') {
-        Some((host, _)) if host.parse().is_ok_and(is_anybodys) => {
+        Some((host, _)) if host.parse().is_ok_and(is_ambiguous) => {
             let text = format!("address {address:?} does not identify a machine");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0) => {
+        Some((host, port))
+            if !host.is_empty() && port.parse::<u16>().is_ok_and(|number| number > 0) =>
+        {
             Ok(())
         }
         _ => {
@@ -212,7 +215,10 @@ pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fa
         node.address == new.address || (primary.is_some() && node.own_secondary_ip() == primary)
     };
     let mut others = state.nodes.values().filter(|node| node.uuid != new.uuid);
-    others.find(taken).map_or(Ok(()), |node| Err(conflict(node)))
+    match others.find(taken) {
+        Some(node) => Err(conflict(node)),
+        None => Ok(()),
+    }
 }
 
 /// Checks the addresses of a joining node.

@@ -22,13 +22,13 @@ pub(crate) struct Asked<'a>(Vec<&'a Arc<Node>>);
 impl<'a> Asked<'a> {
     /// Selects the named nodes, or all nodes if `names` is empty. Offline nodes are skipped.
     pub(crate) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
-        let named = |name: &NodeName| {
+        let find_node = |name: &NodeName| {
             state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
         };
         let mut nodes: Vec<&Arc<Node>> = if names.is_empty() {
             state.nodes.values().collect()
         } else {
-            names.iter().map(named).collect::<Result<_, _>>()?
+            names.iter().map(find_node).collect::<Result<_, _>>()?
         };
         nodes.retain(|node| !node.offline);
         nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
@@ -48,28 +48,30 @@ impl<'a> Asked<'a> {
     pub(crate) fn answers<'f, T>(
         &self,
         facts: &'f Facts,
-        question: &Question<T>,
+        query: &Question<T>,
     ) -> (Vec<(&'a Node, &'f T)>, Vec<String>) {
         let mut answers = Vec::new();
-        let mut silent = Vec::new();
+        let mut warning_lines = Vec::new();
         for node in self.0.iter().copied() {
-            match facts.get(node.uuid, question.query()) {
+            match facts.get(node.uuid, query.query()) {
                 Some(Fact::No { reason } | Fact::Unreachable { reason }) => {
                     let name = &node.name;
-                    let what = match question.query() {
+                    let subject = match query.query() {
                         FactQuery::OsDefinitions => "OS definitions",
                         FactQuery::Exports => "the list of exports",
                         _ => "storage data",
                     };
-                    silent.push(format!(" - WARNING: Can't get {what} from node {name}: {reason}"));
+                    warning_lines.push(format!(
+                        " - WARNING: Can't get {subject} from node {name}: {reason}"
+                    ));
                 }
                 answer => {
-                    let answer = answer.and_then(|answer| question.read(answer));
+                    let answer = answer.and_then(|answer| query.read(answer));
                     answers.extend(answer.map(|answer| (node.as_ref(), answer)));
                 }
             }
         }
-        (answers, silent)
+        (answers, warning_lines)
     }
 }
 
@@ -78,14 +80,14 @@ pub(crate) fn warnings(lines: &[String]) -> Vec<Step> {
     if lines.is_empty() {
         return Vec::new();
     }
-    let nothing = Act::Wait { duration: Millis(0) };
-    vec![Step::new("report the nodes that did not answer", nothing).says(lines.join("\n"))]
+    let no_op = Act::Wait { duration: Millis(0) };
+    vec![Step::new("report the nodes that did not answer", no_op).says(lines.join("\n"))]
 }
 
 /// Fails with `WrongInput` if a requested output field is unknown.
-pub(crate) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Fault> {
+pub(crate) fn check_fields(requested: &[String], known: &[&str]) -> Result<(), Fault> {
     let unknown: Vec<&str> =
-        wanted.iter().map(String::as_str).filter(|field| !known.contains(field)).collect();
+        requested.iter().map(String::as_str).filter(|field| !known.contains(field)).collect();
     if unknown.is_empty() {
         return Ok(());
     }

@@ -24,12 +24,12 @@ use crate::{LogicalUnit, one_stage, some_names, wrong_input};
 
 fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>, Fault> {
     let node = find(state, &op.node_name)?.uuid;
-    let (mode, leaves): (_, fn(&Instance) -> Option<NodeUuid>) = match op.mode {
-        EvacuationMode::SecondaryOnly => (op.mode, |it| it.secondary),
-        _ => (EvacuationMode::PrimaryOnly, |it| Some(it.primary)),
+    let (mode, node_of): (_, fn(&Instance) -> Option<NodeUuid>) = match op.mode {
+        EvacuationMode::SecondaryOnly => (op.mode, |instance| instance.secondary),
+        _ => (EvacuationMode::PrimaryOnly, |instance| Some(instance.primary)),
     };
-    let all = state.instances.values().map(AsRef::as_ref);
-    let instances = all.filter(|it| leaves(it) == Some(node)).collect();
+    let all_instances = state.instances.values().map(AsRef::as_ref);
+    let instances = all_instances.filter(|instance| node_of(instance) == Some(node)).collect();
     Ok(Leaving { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
 }
 
@@ -42,13 +42,14 @@ fn to_one_node(
     let node = find(state, target)?;
     let mut plan = FollowUps::default();
     check_usable(node)?;
-    let own = leaving.instances.iter().filter(|it| it.primary == node.uuid);
-    if let Some(names) = some_names(own.map(|instance| &instance.name)) {
+    let primary_on_target =
+        leaving.instances.iter().filter(|instance| instance.primary == node.uuid);
+    if let Some(names) = some_names(primary_on_target.map(|instance| &instance.name)) {
         return Err(wrong_input(format!("remote_node: {target} is the primary node of {names}")));
     }
     for instance in leaving.instances {
         let primary = guest::primary(state, instance)?.name.clone();
-        evacuation::add_job(&mut plan, state, (instance, &[primary, target.clone()]), false);
+        evacuation::add_job(&mut plan, state, instance, &[primary, target.clone()], false);
     }
     Ok(plan)
 }
@@ -60,19 +61,19 @@ fn add_replicas(
     plan: &mut FollowUps,
 ) -> Result<(), Fault> {
     let node = find(state, &op.node_name)?.uuid;
-    let mut mirrored = state.instances.values().filter(|it| it.secondary.is_some());
-    if !mirrored.any(|instance| instance.nodes().any(|own| own == node)) {
+    let mut mirrored = state.instances.values().filter(|instance| instance.secondary.is_some());
+    if !mirrored.any(|instance| instance.nodes().any(|uuid| uuid == node)) {
         return Ok(());
     }
     if plan.jobs.is_empty() {
         plan.lines.clear();
     }
-    let mut rest =
+    let mut request =
         OpRequest::from(NodeEvacuate { mode: EvacuationMode::SecondaryOnly, ..op.clone() });
     let after = |back| Dependency { job: JobId(0), states: Vec::new(), back: Some(back) };
-    rest.common.depends = (1..).take(plan.jobs.len()).map(after).collect();
+    request.common.depends = (1..).take(plan.jobs.len()).map(after).collect();
     plan.lines.push(format!(" - INFO: A last job moves the replicas off node {}", op.node_name));
-    plan.add(rest);
+    plan.add(request);
     Ok(())
 }
 
@@ -110,7 +111,7 @@ impl LogicalUnit for NodeEvacuate {
         let leaving = leaving(self, state)?;
         let mut plan = match &self.remote_node {
             Some(target) => to_one_node(state, leaving, target)?,
-            None => evacuation::plan(self.iallocator.as_ref(), (state, facts), leaving, false)?,
+            None => evacuation::plan(self.iallocator.as_ref(), state, facts, leaving, false)?,
         };
         if self.mode == EvacuationMode::All {
             add_replicas(self, state, &mut plan)?;

@@ -51,25 +51,25 @@ impl LogicalUnit for NodeQueryStorage {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        Asked::of(&self.nodes, state).map(|asked| asked.locks())
+        Asked::of(&self.nodes, state).map(|nodes| nodes.locks())
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let query = FactQuery::StorageUnits(kind(self, state)?);
-        Asked::of(&self.nodes, state).map(|asked| asked.queries(&query))
+        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&query))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let kind = kind(self, state)?;
-        let asked = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = asked.answers(facts, &Question::storage_units(kind));
+        let nodes = Asked::of(&self.nodes, state)?;
+        let (answers, silent) = nodes.answers(facts, &Question::storage_units(kind));
         let mut units = Vec::new();
-        for (node, found) in answers {
-            let is_meant =
-                |unit: &&StorageUnit| self.name.as_ref().is_none_or(|it| *it == unit.name);
-            let mut found: Vec<&StorageUnit> = found.iter().filter(is_meant).collect();
-            found.sort_by_cached_key(|unit| nice_key(&unit.name));
-            units.extend(found.into_iter().map(|unit| (node.name.clone(), unit.clone())));
+        for (node, node_units) in answers {
+            let is_selected =
+                |unit: &&StorageUnit| self.name.as_ref().is_none_or(|name| *name == unit.name);
+            let mut node_units: Vec<&StorageUnit> = node_units.iter().filter(is_selected).collect();
+            node_units.sort_by_cached_key(|unit| nice_key(&unit.name));
+            units.extend(node_units.into_iter().map(|unit| (node.name.clone(), unit.clone())));
         }
         Ok(Plan { kind, units, silent })
     }

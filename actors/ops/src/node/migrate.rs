@@ -31,17 +31,19 @@ impl LogicalUnit for NodeMigrate {
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<FollowUps, Fault> {
         let node = find(state, &self.node_name)?.uuid;
-        self.target_node.as_ref().map(|name| find(state, name)).transpose()?;
+        if let Some(name) = &self.target_node {
+            find(state, name)?;
+        }
         let mut plan = FollowUps::default();
         let by_name = state.instance_names.values().filter_map(|id| state.instances.get(id));
         for instance in by_name.filter(|instance| instance.primary == node) {
             // A mirrored instance can only go to its secondary node.
-            let is_free = instance.disk_template.is_everywhere();
+            let can_go_anywhere = instance.disk_template.is_everywhere();
             plan.add(InstanceMigrate {
                 mode: self.mode,
                 live: self.live,
-                target_node: self.target_node.clone().filter(|_| is_free),
-                iallocator: self.iallocator.clone().filter(|_| is_free),
+                target_node: self.target_node.clone().filter(|_| can_go_anywhere),
+                iallocator: self.iallocator.clone().filter(|_| can_go_anywhere),
                 ignore_ipolicy: self.ignore_ipolicy,
                 allow_runtime_changes: self.allow_runtime_changes,
                 allow_failover: instance.admin_state != AdminState::Up,

@@ -67,17 +67,19 @@ impl LogicalUnit for NodeSetParams {
         if flags.into_iter().filter(|flag| *flag == Some(true)).count() > 1 {
             return refuse("Can't set the node into more than one state at the same time".into());
         }
-        self.address.as_deref().map_or(Ok(()), check_address)?;
-        let wrong = |error: NodeTermsError| Fault::new(FaultCode::WrongInput, error.to_string());
+        if let Some(address) = &self.address {
+            check_address(address)?;
+        }
+        let to_fault = |error: NodeTermsError| Fault::new(FaultCode::WrongInput, error.to_string());
         if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
-            return Err(wrong(NodeTermsError::SecondaryIp(address)));
+            return Err(to_fault(NodeTermsError::SecondaryIp(address)));
         }
         if let Some(changes) = &self.ndparams {
-            change_own_parameters(&NodeOverrides::default(), changes).map_err(wrong)?;
+            change_own_parameters(&NodeOverrides::default(), changes).map_err(to_fault)?;
         }
-        let none = States::new();
-        let hv_state = self.hv_state.as_ref().unwrap_or(&none);
-        check_states(hv_state, self.disk_state.as_ref().unwrap_or(&none)).map_err(wrong)
+        let empty = States::new();
+        let hv_state = self.hv_state.as_ref().unwrap_or(&empty);
+        check_states(hv_state, self.disk_state.as_ref().unwrap_or(&empty)).map_err(to_fault)
     }
 
     /// Locks all nodes if another one may be promoted, because its flags then change too.
@@ -90,20 +92,22 @@ impl LogicalUnit for NodeSetParams {
         };
         let nodes = levels.map(|name| (name, LockMode::Exclusive)).into_iter();
         let comes_back = Case { op: self, state, node }.brings_back();
-        let beside = returned::locks(state, node).filter(|_| comes_back);
-        Ok(one_stage(beside.chain(nodes)))
+        let instance_locks = returned::locks(state, node).filter(|_| comes_back);
+        Ok(one_stage(instance_locks.chain(nodes)))
     }
 
     /// A node that comes back online must answer, and one that goes offline should run no guests.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let node = find(self, state)?;
         let case = Case { op: self, state, node };
-        let asked = match case.brings_back() {
-            true => vec![FactQuery::Node, FactQuery::Guests],
-            false if case.leaves_guests() => vec![FactQuery::Guests],
-            false => Vec::new(),
+        let queries = if case.brings_back() {
+            vec![FactQuery::Node, FactQuery::Guests]
+        } else if case.leaves_guests() {
+            vec![FactQuery::Guests]
+        } else {
+            Vec::new()
         };
-        Ok(asked.into_iter().map(|query| (node.uuid, query)).collect())
+        Ok(queries.into_iter().map(|query| (node.uuid, query)).collect())
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
@@ -174,11 +178,11 @@ impl LogicalUnit for NodeSetParams {
     /// service. Otherwise a broken or compromised node could never be shut out.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         let node = find(self, state).ok()?.uuid;
-        let is_asked = !might_demote(self) && self.vm_capable != Some(false);
-        let is_told = self.offline != Some(true);
-        let with = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
-        let pre = with(is_asked.then_some(node));
-        let post = with(is_told.then_some(node));
+        let runs_pre_hook = !might_demote(self) && self.vm_capable != Some(false);
+        let runs_post_hook = self.offline != Some(true);
+        let master_and = |node: Option<NodeUuid>| state.master.into_iter().chain(node).collect();
+        let pre = master_and(runs_pre_hook.then_some(node));
+        let post = master_and(runs_post_hook.then_some(node));
         Some(Hook { pre, ..Hook::on("node-modify", HookObject::Node, post) })
     }
 
@@ -203,8 +207,8 @@ impl LogicalUnit for NodeSetParams {
         let mut steps = returned::steps(node, name, &plan.old_guests);
         steps.push(modify.says_if(lines).settles());
         if plan.awaits {
-            let holds = plan.holds || plan.change.role == Some(NodeRole::Candidate);
-            steps.push(promoted::await_holder(node, name.as_str(), holds));
+            let is_member = plan.holds || plan.change.role == Some(NodeRole::Candidate);
+            steps.push(promoted::await_holder(node, name.as_str(), is_member));
         } else if plan.returns {
             let name = format!("wait for node {name} to take its role");
             steps.push(Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail());
@@ -239,27 +243,29 @@ fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault
 }
 
 fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fault> {
-    let found = state.node_by_name(&op.node_name);
-    found.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
+    let node = state.node_by_name(&op.node_name);
+    node.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
 }
 
 /// Returns Ganeti's result: the flags and addresses that were set, and the role flags that changed.
 fn shown(op: &NodeSetParams, old: NodeRole, new: NodeRole) -> Vec<(String, String)> {
-    let python = |flag| if flag { "True" } else { "False" };
-    let mut shown = Vec::new();
+    let python_bool = |flag| if flag { "True" } else { "False" };
+    let mut changes = Vec::new();
     let flags = [
         ("master_capable", op.master_capable),
         ("vm_capable", op.vm_capable),
         ("witness", op.witness),
     ];
     for (name, flag) in flags {
-        shown.extend(flag.map(|flag| (name.to_owned(), python(flag).to_owned())));
+        changes.extend(flag.map(|flag| (name.to_owned(), python_bool(flag).to_owned())));
     }
-    shown.extend(op.secondary_ip.map(|ip| ("secondary_ip".to_owned(), ip.to_string())));
-    shown.extend(op.address.clone().map(|address| ("address".to_owned(), address)));
-    let differ = old.flags().into_iter().zip(new.flags()).filter(|(old, new)| old != new);
-    shown.extend(differ.map(|(_, (name, flag))| (name.to_owned(), python(flag).to_owned())));
-    shown
+    changes.extend(op.secondary_ip.map(|ip| ("secondary_ip".to_owned(), ip.to_string())));
+    changes.extend(op.address.clone().map(|address| ("address".to_owned(), address)));
+    let changed_flags = old.flags().into_iter().zip(new.flags()).filter(|(old, new)| old != new);
+    changes.extend(
+        changed_flags.map(|(_, (name, flag))| (name.to_owned(), python_bool(flag).to_owned())),
+    );
+    changes
 }
 
 #[cfg(test)]

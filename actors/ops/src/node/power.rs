@@ -57,12 +57,12 @@ impl LogicalUnit for OobCommand {
 
     fn arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
-        let longest = OOB_TIMEOUT_MAX.0 / 1000;
+        let seconds_max = OOB_TIMEOUT_MAX.0 / 1000;
         if self.timeout.0.0 == 0 || self.timeout.0 > OOB_TIMEOUT_MAX {
-            return refuse(format!("the helper's timeout must be from 1 to {longest} seconds"));
+            return refuse(format!("the helper's timeout must be from 1 to {seconds_max} seconds"));
         }
         if self.power_delay.0 > OOB_TIMEOUT_MAX {
-            return refuse(format!("the pause between machines exceeds {longest} seconds"));
+            return refuse(format!("the pause between machines exceeds {seconds_max} seconds"));
         }
         if self.prove && (self.command != OobAction::PowerOff || self.node_names.is_empty()) {
             return refuse("only a power-off of named nodes can be confirmed".into());
@@ -77,15 +77,15 @@ impl LogicalUnit for OobCommand {
         let names = if self.node_names.is_empty() {
             vec![LockName::set(LockLevel::Node)]
         } else {
-            named(self, state)?.into_iter().map(|n| LockName::node(n.uuid)).collect()
+            named(self, state)?.into_iter().map(|node| LockName::node(node.uuid)).collect()
         };
         Ok(one_stage(names.into_iter().map(|name| (name, LockMode::Exclusive))))
     }
 
     /// Checks that the nodes are still unreachable, because the job may have waited in the queue.
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let asked = if self.prove { named(self, state)? } else { Vec::new() };
-        Ok(asked.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
+        let nodes = if self.prove { named(self, state)? } else { Vec::new() };
+        Ok(nodes.into_iter().map(|node| (node.uuid, FactQuery::Node)).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -119,7 +119,9 @@ impl LogicalUnit for OobCommand {
         };
         let machines: Vec<Machine> = nodes.into_iter().map(machine).collect();
         if self.prove {
-            machines.iter().try_for_each(|machine| check_provable(facts, machine))?;
+            for machine in &machines {
+                check_provable(facts, machine)?;
+            }
         }
         let steps_max = machines.len() * steps_of_one(self);
         if steps_max > STEPS_MAX as usize {
@@ -134,9 +136,10 @@ impl LogicalUnit for OobCommand {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        let told = Walk::over(self, plan, done).told;
-        let answers = plan.machines.iter().zip(&told);
-        let unproven = |(_, told): &(&Machine, &OobOutcome)| !matches!(told, OobOutcome::Done(_));
+        let outcomes = Walk::over(self, plan, done).told;
+        let answers = plan.machines.iter().zip(&outcomes);
+        let unproven =
+            |(_, outcome): &(&Machine, &OobOutcome)| !matches!(outcome, OobOutcome::Done(_));
         if let Some((machine, _)) = answers.clone().find(unproven).filter(|_| self.prove) {
             let text = format!(
                 "node {} is not confirmed to be off: see the helper's output in the job log",
@@ -170,14 +173,13 @@ fn named<'a>(op: &OobCommand, state: &'a ClusterState) -> Result<Vec<&'a Node>, 
 fn refuse_master(op: &OobCommand, state: &ClusterState, master: &Node) -> Result<Plan, Fault> {
     let name = &master.name;
     let command = op.command;
-    let instead = match state.oob_program(master) {
+    let hint = match state.oob_program(master) {
         Some(program) => format!(
             "run '{program} {command} {name}' if you want to operate on the master regardless"
         ),
         None => "it does not support out-of-band operations".to_owned(),
     };
-    let text =
-        format!("Operating on the master node {name} is not allowed for {command}; {instead}");
+    let text = format!("Operating on the master node {name} is not allowed for {command}; {hint}");
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
@@ -216,8 +218,8 @@ impl<'a> Walk<'a> {
         let mut walk = Self { op, master: plan.master, done, steps: Vec::new(), told: Vec::new() };
         for (idx, machine) in plan.machines.iter().enumerate() {
             let is_last = idx + 1 == plan.machines.len();
-            let Some(told) = walk.machine(machine, is_last) else { break };
-            walk.told.push(told);
+            let Some(outcome) = walk.machine(machine, is_last) else { break };
+            walk.told.push(outcome);
         }
         walk
     }
@@ -225,34 +227,35 @@ impl<'a> Walk<'a> {
     /// Adds the steps for one machine. Returns `None` if one of them has not finished yet.
     fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
         let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
-        let told = self.ask(machine, program, self.op.command)?;
-        let told = if self.op.prove { self.look_until_off(machine, program)? } else { told };
-        let (OobOutcome::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
-            return Some(told);
+        let outcome = self.ask(machine, program, self.op.command)?;
+        let outcome = if self.op.prove { self.look_until_off(machine, program)? } else { outcome };
+        let (OobOutcome::Done(_), Some(powered)) = (&outcome, self.op.command.leaves_powered())
+        else {
+            return Some(outcome);
         };
         // The same log entry marks a confirmed node offline, so nothing has to wait for a lock.
         let role = self.op.prove.then_some(NodeRole::Offline);
         let change = Box::new(NodeChange { role, ..NodeChange::powered(powered) });
-        let note =
+        let record =
             Act::change(ConfigDelta::NodeChange { node: machine.node, expected: None, change });
         let power = match (powered, self.op.prove) {
             (true, _) => "on",
             (false, false) => "off",
             (false, true) => "off and out of use",
         };
-        self.step(Step::new(format!("record that node {} is {power}", machine.name), note))?;
+        self.step(Step::new(format!("record that node {} is {power}", machine.name), record))?;
         if powered && !is_last && self.op.power_delay.0.0 > 0 {
             let wait = Act::Wait { duration: self.op.power_delay.0 };
             self.step(Step::new(format!("wait after node {}", machine.name), wait))?;
         }
-        Some(told)
+        Some(outcome)
     }
 
     /// Polls the power status until it is off. Only the status counts, not the result of the
     /// power-off: many BMCs fail to power off a machine that is already off.
     fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
-        for look in 0..LOOKS_MAX {
-            if look > 0 {
+        for poll in 0..LOOKS_MAX {
+            if poll > 0 {
                 let wait = Act::Wait { duration: LOOK_PAUSE };
                 self.step(Step::new(
                     format!("give node {} time to power off", machine.name),

@@ -49,11 +49,11 @@ impl Promoted {
         node: NodeUuid,
         changed: Option<&Node>,
     ) -> Option<String> {
-        let now = || state.nodes.values().map(AsRef::as_ref);
-        let others = now().filter(|other| other.uuid != node);
+        let current = || state.nodes.values().map(AsRef::as_ref);
+        let others = current().filter(|other| other.uuid != node);
         let text = " - WARNING: Only the master votes now: if it fails, no other node takes over \
                     automatically. This lasts until three master candidates are online";
-        let is_new = !votes_alone(now(), 0) && votes_alone(others.chain(changed), self.0.len());
+        let is_new = !votes_alone(current(), 0) && votes_alone(others.chain(changed), self.0.len());
         is_new.then(|| text.to_owned())
     }
 
@@ -73,8 +73,8 @@ impl Promoted {
 }
 
 /// Whether only one node votes. Of several witnesses, only one can.
-fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bool {
-    let mut candidates = promoted;
+fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, n_promoted: usize) -> bool {
+    let mut candidates = n_promoted;
     let mut has_witness = false;
     for node in nodes {
         candidates += usize::from(node.role() == NodeRole::Candidate);
@@ -85,8 +85,8 @@ fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bo
 
 /// The step that waits until a node has become a Raft member, or has stopped being one. A timeout
 /// only causes a warning, because the leader keeps working on the membership change.
-pub(crate) fn await_holder(node: NodeUuid, name: &str, holds: bool) -> Step {
-    let name = if holds {
+pub(crate) fn await_holder(node: NodeUuid, name: &str, is_member: bool) -> Step {
+    let name = if is_member {
         format!("replicate the log to node {name}")
     } else {
         format!("remove the log from node {name}")

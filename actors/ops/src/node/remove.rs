@@ -47,7 +47,10 @@ impl LogicalUnit for NodeRemove {
             return refuse(text.into());
         }
         // As in Ganeti, the error names only the first instance.
-        let mut instances = state.instances.values().filter(|i| i.nodes().any(|n| n == node.uuid));
+        let mut instances = state
+            .instances
+            .values()
+            .filter(|instance| instance.nodes().any(|used| used == node.uuid));
         if let Some(instance) = instances.next() {
             let text = format!(
                 "Instance {} is still running on the node, please remove first",
@@ -55,12 +58,16 @@ impl LogicalUnit for NodeRemove {
             );
             return refuse(text);
         }
-        let only_there =
-            state.detached.values().filter(|it| node.offline && it.nodes == [node.uuid]);
-        let lost: Vec<DiskUuid> = only_there.map(|it| it.disk.uuid).collect();
-        let mut rest = state.clone();
-        lost.iter().for_each(|disk| drop(rest.detached.remove(disk)));
-        rest.check_nothing_detached(Some(node.uuid))?;
+        let only_on_node = state
+            .detached
+            .values()
+            .filter(|detached| node.offline && detached.nodes == [node.uuid]);
+        let lost: Vec<DiskUuid> = only_on_node.map(|detached| detached.disk.uuid).collect();
+        let mut remaining = state.clone();
+        for disk in &lost {
+            remaining.detached.remove(disk);
+        }
+        remaining.check_nothing_detached(Some(node.uuid))?;
         let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
         let warning = promoted.warning(state, node.uuid, None);
         Ok(Plan { node: node.uuid, promoted, warning, lost })
@@ -85,16 +92,17 @@ impl LogicalUnit for NodeRemove {
         let forget = plan.lost.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
         let remove = forget.chain([ConfigDelta::NodeRemove { node: plan.node }]);
         let remove = Act::Config(remove.chain(plan.promoted.deltas()).collect());
-        let says = [
+        let lines = [
             Some(format!("* removing node {name} from the cluster")),
             plan.promoted.line(),
             plan.warning.clone(),
         ];
-        let lost = plan.lost.iter().map(|it| format!(" - WARNING: Detached disk {it} is given up"));
-        let says: Vec<String> = says.into_iter().flatten().chain(lost).collect();
+        let lost =
+            plan.lost.iter().map(|disk| format!(" - WARNING: Detached disk {disk} is given up"));
+        let lines: Vec<String> = lines.into_iter().flatten().chain(lost).collect();
         let mut steps = vec![
             Step::new(format!("tell node {name} to leave"), leave).may_fail(),
-            Step::new(format!("remove node {name}"), remove).says(says.join("\n")),
+            Step::new(format!("remove node {name}"), remove).says(lines.join("\n")),
         ];
         steps.extend(plan.promoted.steps());
         steps

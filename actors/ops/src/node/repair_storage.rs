@@ -47,7 +47,8 @@ impl LogicalUnit for RepairNodeStorage {
                 self.storage_type
             ));
         }
-        check_volume_name(&self.name).or_else(|why| refuse(format!("name: {:?} {why}", self.name)))
+        check_volume_name(&self.name)
+            .or_else(|reason| refuse(format!("name: {:?} {reason}", self.name)))
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -113,12 +114,12 @@ impl LogicalUnit for RepairNodeStorage {
 fn disks_on(
     state: &ClusterState,
     node: NodeUuid,
-    is_wanted: impl Fn((&str, &str)) -> bool,
+    is_selected: impl Fn((&str, &str)) -> bool,
 ) -> Vec<Volume> {
     let instances =
-        state.instances.values().filter(|instance| instance.nodes().any(|own| own == node));
+        state.instances.values().filter(|instance| instance.nodes().any(|used| used == node));
     let disks = instances.flat_map(|instance| instance.volumes(node));
-    disks.filter(|disk| disk.location.logical_volumes().into_iter().any(&is_wanted)).collect()
+    disks.filter(|disk| disk.location.logical_volumes().into_iter().any(&is_selected)).collect()
 }
 
 /// Returns one sentence for each disk whose peer replica is stale and so cannot replace this one.

@@ -28,9 +28,11 @@ pub struct Plan {
 /// The name of the instance that a volume belongs to, if there is one.
 pub(super) fn owner(state: &ClusterState, node: NodeUuid, volume: &VolumeReport) -> Option<String> {
     let id = (volume.group.as_str(), volume.name.trim_end_matches("_replaced"));
-    let mut here = state.instances.values().filter(|it| it.nodes().any(|at| at == node));
-    let owner =
-        here.find(|it| it.disks.iter().any(|disk| disk.location.logical_volumes().contains(&id)));
+    let mut on_node =
+        state.instances.values().filter(|instance| instance.nodes().any(|used| used == node));
+    let owner = on_node.find(|instance| {
+        instance.disks.iter().any(|disk| disk.location.logical_volumes().contains(&id))
+    });
     owner.map(|instance| instance.name.to_string())
 }
 
@@ -43,16 +45,16 @@ impl LogicalUnit for NodeQueryvols {
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        Asked::of(&self.nodes, state).map(|asked| asked.locks())
+        Asked::of(&self.nodes, state).map(|nodes| nodes.locks())
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&self.nodes, state).map(|asked| asked.queries(&FactQuery::Volumes))
+        Asked::of(&self.nodes, state).map(|nodes| nodes.queries(&FactQuery::Volumes))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let asked = Asked::of(&self.nodes, state)?;
-        let (answers, silent) = asked.answers(facts, &Question::volumes());
+        let nodes = Asked::of(&self.nodes, state)?;
+        let (answers, silent) = nodes.answers(facts, &Question::volumes());
         let mut rows = Vec::new();
         for (node, answer) in answers {
             let mut volumes: Vec<&VolumeReport> = answer.iter().collect();

@@ -45,46 +45,56 @@ type Answers<'a> = [(&'a Node, &'a Vec<OsDefinition>)];
 
 /// The entries of `list` that all definitions have in common.
 fn shared<T: Serialize + PartialEq>(
-    all: &[&OsDefinition],
+    definitions: &[&OsDefinition],
     list: fn(&OsDefinition) -> &Vec<T>,
 ) -> Value {
-    let first = all.first().into_iter().flat_map(|it| list(it));
-    json!(first.filter(|entry| all.iter().all(|it| list(it).contains(entry))).collect::<Vec<_>>())
+    let first = definitions.first().into_iter().flat_map(|definition| list(definition));
+    json!(
+        first
+            .filter(|entry| definitions.iter().all(|definition| list(definition).contains(entry)))
+            .collect::<Vec<_>>()
+    )
 }
 
 fn node_status(answers: &Answers<'_>, name: &str) -> Value {
-    let entry = |it: &OsDefinition| {
-        let OsDefinition { path, problem, variants, parameters, api_versions, trusted, .. } = it;
-        let why = problem.as_deref().unwrap_or_default();
-        json!([path, problem.is_none(), why, variants, parameters, api_versions, trusted])
+    let entry = |definition: &OsDefinition| {
+        let OsDefinition { path, problem, variants, parameters, api_versions, trusted, .. } =
+            definition;
+        let reason = problem.as_deref().unwrap_or_default();
+        json!([path, problem.is_none(), reason, variants, parameters, api_versions, trusted])
     };
-    let of_node = |(node, all): &(&Node, &Vec<OsDefinition>)| {
-        (node.name.to_string(), all.iter().filter(|it| it.name == name).map(entry).collect())
+    let node_entry = |(node, definitions): &(&Node, &Vec<OsDefinition>)| {
+        (
+            node.name.to_string(),
+            definitions.iter().filter(|definition| definition.name == name).map(entry).collect(),
+        )
     };
-    Value::Object(answers.iter().map(of_node).collect())
+    Value::Object(answers.iter().map(node_entry).collect())
 }
 
 fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -> Value {
-    let working: Vec<_> = answers.iter().filter_map(|(_, all)| usable(all, name).ok()).collect();
+    let working: Vec<_> =
+        answers.iter().filter_map(|(_, definitions)| usable(definitions, name).ok()).collect();
     match field {
         "name" => json!(name),
         "valid" => json!(working.len() == answers.len()),
-        "hidden" => json!(settings.hidden.iter().any(|it| it == name)),
+        "hidden" => json!(settings.hidden.iter().any(|hidden| hidden == name)),
         "blacklisted" => json!(settings.forbids(name)),
-        "variants" => shared(&working, |it| &it.variants),
-        "api_versions" => shared(&working, |it| &it.api_versions),
-        "parameters" => shared(&working, |it| &it.parameters),
+        "variants" => shared(&working, |definition| &definition.variants),
+        "api_versions" => shared(&working, |definition| &definition.api_versions),
+        "parameters" => shared(&working, |definition| &definition.parameters),
         "node_status" => node_status(answers, name),
         "os_hvp" => {
-            let mut own = settings.hvparams_tree();
-            own.retain(|os, _| split_variant(os).0 == name);
-            json!(own)
+            let mut overrides = settings.hvparams_tree();
+            overrides.retain(|os, _| split_variant(os).0 == name);
+            json!(overrides)
         }
         "osparams" => {
-            let own = settings.parameters.iter().filter(|(os, _)| split_variant(os).0 == name);
-            json!(own.collect::<BTreeMap<_, _>>())
+            let overrides =
+                settings.parameters.iter().filter(|(os, _)| split_variant(os).0 == name);
+            json!(overrides.collect::<BTreeMap<_, _>>())
         }
-        _ => json!(working.iter().all(|it| it.trusted)),
+        _ => json!(working.iter().all(|definition| definition.trusted)),
     }
 }
 
@@ -114,12 +124,15 @@ impl LogicalUnit for OsDiagnose {
         let (mut answers, silent) =
             Asked::of(&[], state)?.answers(facts, &Question::os_definitions());
         answers.retain(|(node, _)| node.vm_capable);
-        let mut names: BTreeSet<_> =
-            answers.iter().flat_map(|(_, all)| *all).map(|it| &it.name).collect();
+        let mut names: BTreeSet<_> = answers
+            .iter()
+            .flat_map(|(_, definitions)| *definitions)
+            .map(|definition| &definition.name)
+            .collect();
         names.retain(|name| self.names.is_empty() || self.names.contains(name));
-        for (field, usual) in [("valid", true), ("hidden", false), ("blacklisted", false)] {
-            if !self.output_fields.iter().any(|it| it == field) {
-                names.retain(|name| cell(settings, &answers, name, field) == usual);
+        for (field, default) in [("valid", true), ("hidden", false), ("blacklisted", false)] {
+            if !self.output_fields.iter().any(|selected| selected == field) {
+                names.retain(|name| cell(settings, &answers, name, field) == default);
             }
         }
         let row = |name: &String| {

@@ -52,7 +52,7 @@ pub(super) fn of_instance(
     env.set("INSTANCE_PRIMARY_NODE", instance.primary);
     env.set(
         "INSTANCE_SECONDARY_NODES",
-        String::from_iter(instance.secondary.map(|it| it.to_string())),
+        String::from_iter(instance.secondary.map(|node| node.to_string())),
     );
     env.set("HYPERVISOR", instance.hypervisor());
     let disks: Vec<_> = instance.disks.iter().filter(|disk| !disk.is_firmware()).collect();
@@ -84,7 +84,7 @@ pub(super) fn of_instance(
         env.set_some(name("BRIDGE"), link.filter(|_| params.mode == NicMode::Bridged));
         env.set_some(name("FRONTEND_TYPE"), frontend("nic_type"));
         let network = nic.network.and_then(|network| state.networks.get(&network));
-        for (part, value) in network.into_iter().flat_map(|it| it.variables()) {
+        for (part, value) in network.into_iter().flat_map(|network| network.variables()) {
             env.set(name(&part), value);
         }
     }

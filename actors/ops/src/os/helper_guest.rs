@@ -32,7 +32,8 @@ impl Helper {
     fn new(
         state: &ClusterState,
         instance: &Instance,
-        (option, image): (&str, &str),
+        option: &str,
+        image: &str,
         timeout: Millis,
     ) -> Result<Self, Fault> {
         if instance.hypervisor() != HypervisorKind::Kvm {
@@ -54,13 +55,15 @@ impl Helper {
 
     /// Plans a run that installs the OS. `startup` limits the boot, and `timeout` the whole run.
     pub(super) fn to_install(
-        (state, facts): (&ClusterState, &Facts),
+        state: &ClusterState,
+        facts: &Facts,
         instance: &Instance,
         script: &InstanceRunOsScript,
-        [startup, timeout]: [Millis; 2],
+        startup: Millis,
+        timeout: Millis,
     ) -> Result<Self, Fault> {
-        let image = ("install-image", &*guest::cluster(state)?.settings.install_image);
-        let mut helper = Self::new(state, instance, image, timeout)?;
+        let image = &guest::cluster(state)?.settings.install_image;
+        let mut helper = Self::new(state, instance, "install-image", image, timeout)?;
         if helper.call.spec.metadata.is_none() {
             return Err(wrong_input(format!(
                 "OS {} is installed by a helper guest, which needs the metadata service; give the \
@@ -76,29 +79,30 @@ impl Helper {
 
     /// The query that checks the zeroing image before the guest is stopped. `None` for a URL.
     pub(crate) fn zeroing_image(state: &ClusterState) -> Option<Question<MiB>> {
-        let place = &state.cluster.as_ref()?.settings.zeroing_image;
-        place.starts_with('/').then(|| Question::image(place))
+        let location = &state.cluster.as_ref()?.settings.zeroing_image;
+        location.starts_with('/').then(|| Question::image(location))
     }
 
     /// Plans a run that zeroes free space. The helper guest gets no NICs, so that it does not
     /// appear under the instance's addresses.
     pub(crate) fn to_zero(
-        (state, facts): (&ClusterState, &Facts),
+        state: &ClusterState,
+        facts: &Facts,
         instance: &Instance,
         timeout: Millis,
     ) -> Result<Self, Fault> {
-        let image = ("zeroing-image", &*guest::cluster(state)?.settings.zeroing_image);
-        let mut helper = Self::new(state, instance, image, timeout)?;
+        let image = &guest::cluster(state)?.settings.zeroing_image;
+        let mut helper = Self::new(state, instance, "zeroing-image", image, timeout)?;
         let spec = &mut helper.call.spec;
         let node = guest::primary(state, instance)?;
         guest::not_offline(instance)?;
-        if let Some(question) = Self::zeroing_image(state) {
-            need(facts, node, &question)?;
+        if let Some(query) = Self::zeroing_image(state) {
+            need(facts, node, &query)?;
         }
-        let own = guest::spec(state, instance, spec.epoch)?;
-        let least = memory::least(state, instance);
+        let instance_spec = guest::spec(state, instance, spec.epoch)?;
+        let min_memory = memory::least(state, instance);
         // Disk damage is not checked here: an installation may be what repairs the disks.
-        spec.balloon = guest::fits_on_node(state, facts, node, &own, least)?;
+        spec.balloon = guest::fits_on_node(state, facts, node, &instance_spec, min_memory)?;
         spec.nics = Vec::new();
         spec.metadata = None;
         Ok(helper)
@@ -113,8 +117,8 @@ impl Helper {
         self.call.script.as_mut().map(|(script, _)| &mut **script)
     }
 
-    pub(crate) fn steps(&self, says: &str) -> Vec<Step> {
-        self.steps_with(|step| step.says(says))
+    pub(crate) fn steps(&self, message: &str) -> Vec<Step> {
+        self.steps_with(|step| step.says(message))
     }
 
     /// Like `steps`, but `finish` can modify the step that runs the helper guest.

@@ -48,27 +48,37 @@ pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault>
 /// Checks that an instance's OS could be installed with its parameters. Returns the step that lets
 /// the OS verify the parameter values.
 pub(super) fn check_change(
-    known: (&ClusterState, &Facts),
-    (instance, node): (&Instance, &Node),
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    node: &Node,
     force_variant: bool,
 ) -> Result<Option<Step>, Fault> {
     if !has_scripts(&instance.os, instance.disk_template, instance.disks.len()) {
         return Ok(None);
     }
     let secret = SecretParams::default();
-    Ok(Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?.verify())
+    Ok(Scripts::to_install(state, facts, instance, node, &secret, force_variant, None)?.verify())
 }
 
 /// Checks that the master's OS definitions support the default parameters that `op` sets. Defaults
 /// for an unknown OS are accepted, because it may be installed later.
-pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Result<(), Fault> {
-    for definition in all.iter().filter(|it| usable(all, &it.name).is_ok_and(|used| used == *it)) {
-        let is_its = |os: &str| whole(os) == definition.name;
-        for (_, public) in op.osparams.iter().flatten().filter(|(os, _)| is_its(os)) {
+pub(super) fn check_defaults(
+    op: &ClusterSetParams,
+    definitions: &[OsDefinition],
+) -> Result<(), Fault> {
+    let is_in_use = |definition: &&OsDefinition| {
+        usable(definitions, &definition.name).is_ok_and(|used| used == *definition)
+    };
+    for definition in definitions.iter().filter(is_in_use) {
+        let is_same_os = |os: &str| whole(os) == definition.name;
+        for (_, public) in op.osparams.iter().flatten().filter(|(os, _)| is_same_os(os)) {
             let set = public.iter().filter(|(_, value)| *value != PARAMETER_DEFAULT);
             check_parameters(definition, set.map(|(name, _)| name.as_str()))?;
         }
-        for (_, private) in op.osparams_private_cluster.iter().flatten().filter(|it| is_its(it.0)) {
+        for (_, private) in
+            op.osparams_private_cluster.iter().flatten().filter(|(os, _)| is_same_os(os))
+        {
             check_parameters(definition, private.clone().without_value(PARAMETER_DEFAULT).names())?;
         }
     }
@@ -89,13 +99,15 @@ pub(super) struct Scripts {
 impl Scripts {
     /// Fails unless the node has a usable definition. `instance` is what the scripts will see.
     pub(super) fn of(
-        (state, facts): (&ClusterState, &Facts),
-        (instance, node): (&Instance, &Node),
+        state: &ClusterState,
+        facts: &Facts,
+        instance: &Instance,
+        node: &Node,
         secret: &SecretParams,
     ) -> Result<(Self, OsDefinition), Fault> {
-        let all = need(facts, node, &Question::os_definitions())?;
-        let definition = usable(all, &instance.os)
-            .map_err(|why| wrong_input(format!("node {}: {why}", node.name)))?;
+        let definitions = need(facts, node, &Question::os_definitions())?;
+        let definition = usable(definitions, &instance.os)
+            .map_err(|reason| wrong_input(format!("node {}: {reason}", node.name)))?;
         let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
         let call = InstanceRunOsScript {
             instance: instance.uuid,
@@ -113,14 +125,18 @@ impl Scripts {
     /// Prepares an installation, and checks the variant and the parameters against the definition.
     /// `timeouts` limit the boot and the whole run of a helper guest; an import passes `None`.
     pub(super) fn to_install(
-        (state, facts): (&ClusterState, &Facts),
-        (instance, node): (&Instance, &Node),
+        state: &ClusterState,
+        facts: &Facts,
+        instance: &Instance,
+        node: &Node,
         secret: &SecretParams,
-        (force_variant, times): (bool, Option<[Millis; 2]>),
+        force_variant: bool,
+        timeouts: Option<[Millis; 2]>,
     ) -> Result<Self, Fault> {
-        let (mut scripts, definition) = Self::of((state, facts), (instance, node), secret)?;
-        if let Some(times) = times.filter(|_| !definition.trusted) {
-            let helper = Helper::to_install((state, facts), instance, &scripts.call, times)?;
+        let (mut scripts, definition) = Self::of(state, facts, instance, node, secret)?;
+        if let Some([startup, timeout]) = timeouts.filter(|_| !definition.trusted) {
+            let helper =
+                Helper::to_install(state, facts, instance, &scripts.call, startup, timeout)?;
             scripts.helper = Some(helper);
         }
         if !force_variant {
@@ -162,9 +178,9 @@ impl Scripts {
         &self,
         script: OsScript,
         disk: &Volume,
-        all: &[Volume],
+        volumes: &[Volume],
     ) -> Option<Box<InstanceRunOsScript>> {
-        let disks = all.iter().filter(|it| it.firmware.is_none()).cloned().collect();
+        let disks = volumes.iter().filter(|volume| volume.firmware.is_none()).cloned().collect();
         let call = InstanceRunOsScript { script, disks, ..self.call.clone() };
         disk.firmware.is_none().then(|| Box::new(call))
     }
@@ -185,7 +201,7 @@ fn check_variant(definition: &OsDefinition, variant: &str) -> Result<(), Fault> 
     let OsDefinition { name, variants, .. } = definition;
     let text = match (variants.first(), variant) {
         (None, "") => return Ok(()),
-        _ if variants.iter().any(|it| it == variant) => return Ok(()),
+        _ if variants.iter().any(|known| known == variant) => return Ok(()),
         (None, _) => format!("OS {name} has no variants"),
         (Some(first), "") => {
             format!("OS name {name} must include a variant, such as {name}+{first}")
@@ -204,8 +220,8 @@ fn check_parameters<'a>(
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<(), Fault> {
     let known: Vec<&str> = definition.parameters.iter().map(|(name, _)| name.as_str()).collect();
-    let own = [OS_IMAGE, "os-package", "os-install-package"];
-    let unknown = names.find(|name| !own.contains(name) && !known.contains(name));
+    let built_in = [OS_IMAGE, "os-package", "os-install-package"];
+    let unknown = names.find(|name| !built_in.contains(name) && !known.contains(name));
     let Some(unknown) = unknown.filter(|_| definition.api_version() >= API_WITH_PARAMETERS) else {
         return Ok(());
     };

@@ -26,11 +26,12 @@ use crate::{LogicalUnit, master, one_stage, wrong_input};
 fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     let minute = |time: &str| {
         let (hour, minute) = time.split_once(':')?;
-        let (hour, minute): (u16, u16) = (hour.parse().ok()?, minute.parse().ok()?);
+        let hour: u16 = hour.parse().ok()?;
+        let minute: u16 = minute.parse().ok()?;
         (hour < 24 && minute < 60).then(|| hour * 60 + minute)
     };
-    let all = text.split(',').filter(|_| text != "none").map(minute).collect::<Option<_>>();
-    all.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
+    let minutes = text.split(',').filter(|_| text != "none").map(minute).collect::<Option<_>>();
+    minutes.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
 }
 
 /// Secret values can only be checked at submission, because they are sealed afterwards.
@@ -70,15 +71,17 @@ impl LogicalUnit for RepositorySet {
         self.place.as_deref().map(Place::parse).transpose().map_err(wrong_input)?;
         self.schedule.as_deref().map(schedule).transpose()?;
         check_values(&self.secrets)?;
-        let is_region = |it: &String| {
-            (1..64).contains(&it.len())
-                && it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        let is_region = |region: &String| {
+            (1..64).contains(&region.len())
+                && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
         if !self.region.iter().all(is_region) {
             return Err(wrong_input("region must be a name such as eu-central-1"));
         }
-        let tag = self.tag.as_deref().filter(|tag| !tag.is_empty());
-        tag.map_or(Ok(()), check_tag).map_err(|error| wrong_input(format!("tag: {error}")))
+        if let Some(tag) = self.tag.as_deref().filter(|tag| !tag.is_empty()) {
+            check_tag(tag).map_err(|error| wrong_input(format!("tag: {error}")))?;
+        }
+        Ok(())
     }
 
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
@@ -86,9 +89,9 @@ impl LogicalUnit for RepositorySet {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
-        let is_same = |it: &&std::sync::Arc<Repository>| {
-            let place = self.place.as_deref().map(|place| place.trim_end_matches('/'));
-            it.name == self.name || Some(it.place.trim_end_matches('/')) == place
+        let is_same = |existing: &&std::sync::Arc<Repository>| {
+            let location = self.place.as_deref().map(|location| location.trim_end_matches('/'));
+            existing.name == self.name || Some(existing.place.trim_end_matches('/')) == location
         };
         let mut new = match (&self.place, state.repositories.values().find(is_same)) {
             (Some(_), Some(other)) => {
@@ -120,16 +123,21 @@ impl LogicalUnit for RepositorySet {
             new.schedule = schedule(text)?;
             new.done_until = facts.now;
         }
-        let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        let node = master(state)?.uuid;
+        let work_id = guest::derived(facts, "work", 0);
         if has_key && self.place.is_none() {
-            let words = ["change the key".to_owned(), format!("Changing the key of {}", new.place)];
+            let name = "change the key".to_owned();
+            let message = format!("Changing the key of {}", new.place);
             let old = Repository { key: old_key, ..new.clone() };
-            let task = Task::new(work, &old, BackupAction::ChangeKey(new.key.clone()), words);
+            let action = BackupAction::ChangeKey(new.key.clone());
+            let task = Task::new(node, work_id, &old, action, name, message);
             return Ok((new, Some(task)));
         }
-        let words = ["open the repository".to_owned(), format!("Opening {}", new.place)];
-        let is_new_way = self.region.is_some() || self.secrets.names().next().is_some();
-        let task = is_new_way.then(|| Task::new(work, &new, BackupAction::Prepare, words));
+        let name = "open the repository".to_owned();
+        let message = format!("Opening {}", new.place);
+        let access_changes = self.region.is_some() || self.secrets.names().next().is_some();
+        let task = access_changes
+            .then(|| Task::new(node, work_id, &new, BackupAction::Prepare, name, message));
         Ok((new, task))
     }
 

@@ -22,8 +22,7 @@ impl LogicalUnit for RepositoryQuery {
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Plan, Fault> {
-        let shown = |it: &Repository| it.redacted();
-        Ok(state.repositories.values().map(|it| shown(it)).collect())
+        Ok(state.repositories.values().map(|repository| repository.redacted()).collect())
     }
 
     fn steps(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Vec<Step> {

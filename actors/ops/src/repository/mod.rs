@@ -28,12 +28,12 @@ pub(super) fn find<'a>(
     state: &'a ClusterState,
     name: Option<&RepositoryName>,
 ) -> Result<&'a Repository, Fault> {
-    let all = &state.repositories;
-    let only = || all.values().next().filter(|_| all.len() == 1);
-    if let Some(found) = name.map_or_else(only, |name| all.get(name)) {
+    let repositories = &state.repositories;
+    let only = || repositories.values().next().filter(|_| repositories.len() == 1);
+    if let Some(found) = name.map_or_else(only, |name| repositories.get(name)) {
         return Ok(found);
     }
-    let text = match (name, some_names(all.keys())) {
+    let text = match (name, some_names(repositories.keys())) {
         (_, None) => "the cluster has no repository; `gantry repository add` adds one".to_owned(),
         (Some(name), Some(known)) => format!("repository {name} does not exist; there are {known}"),
         (None, Some(known)) => format!("choose one of the repositories with --repository: {known}"),
@@ -42,7 +42,8 @@ pub(super) fn find<'a>(
 }
 
 pub(super) fn backup_id(text: Option<&String>) -> Result<Option<BackupId>, Fault> {
-    text.map(|text| text.parse().map_err(|why| wrong_input(format!("backup: {why}")))).transpose()
+    text.map(|text| text.parse().map_err(|reason| wrong_input(format!("backup: {reason}"))))
+        .transpose()
 }
 
 /// The error for a missing backup. `what` follows the word "backup" in the message.
@@ -77,13 +78,16 @@ impl Task {
     /// `work_id` must be unique across jobs, or this task would resume another job's operation.
     /// `name` names the steps, and `message` is written to the job log.
     pub(super) fn new(
-        (node, work): (NodeUuid, Uuid),
+        node: NodeUuid,
+        work_id: Uuid,
         repository: &Repository,
         action: BackupAction,
-        [name, says]: [String; 2],
+        name: String,
+        message: String,
     ) -> Self {
         let repository = Box::new(repository.clone());
-        Self { node, name, says, call: NodeBackup { work, repository, action, report_after: None } }
+        let call = NodeBackup { work: work_id, repository, action, report_after: None };
+        Self { node, name, says: message, call }
     }
 
     pub(super) fn steps(&self, done: &[StepRecord]) -> Vec<Step> {
@@ -99,7 +103,7 @@ impl Task {
         };
         let is_own = |record: &&StepRecord| {
             matches!(&record.step.act, Act::Call { call, .. }
-                if matches!(&**call, NodeCall::NodeBackup(it) if it.work == self.call.work))
+                if matches!(&**call, NodeCall::NodeBackup(backup) if backup.work == self.call.work))
         };
         let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
         let first = step(0).says(&self.says).undone_by(Act::call(self.node, self.call.clone()));

@@ -24,9 +24,9 @@ impl LogicalUnit for RepositoryRemove {
         super::find(state, Some(&self.name)).map(|repository| repository.place.clone())
     }
 
-    fn steps(&self, place: &String, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, location: &String, _done: &[StepRecord]) -> Vec<Step> {
         let remove = ConfigDelta::Repository(RepositoryChange::Remove(self.name.clone()));
         let step = Step::new(format!("remove repository {}", self.name), Act::change(remove));
-        vec![step.settles().says(format!("The backups stay in {place}"))]
+        vec![step.settles().says(format!("The backups stay in {location}"))]
     }
 }

@@ -59,18 +59,22 @@ impl Nodes {
         Examination { time: super::NOW, version, ..Examination::default() }
     }
 
-    pub(super) fn examine(&self, node: NodeUuid, checkup: &Checkup) -> Fact {
+    pub(super) fn examine(&self, node: NodeUuid, health_check: &Checkup) -> Fact {
         let defect = |disk: &Volume| match self.size(node, disk) {
             None => Some((disk.uuid, DiskDefect::Missing)),
             Some(size) => (size != disk.size).then_some((disk.uuid, DiskDefect::Size(size))),
         };
-        let disks = checkup.disks.iter().filter_map(defect).collect();
+        let disks = health_check.disks.iter().filter_map(defect).collect();
         let rest = self.examinations.get(&node).cloned().unwrap_or_else(Self::healthy);
         Fact::Examination(Box::new(Examination { disks, ..rest }))
     }
 
     pub(super) fn exports_on(&self, node: NodeUuid) -> Vec<String> {
-        self.exports.keys().filter(|(at, _)| *at == node).map(|(_, name)| name.clone()).collect()
+        self.exports
+            .keys()
+            .filter(|(location, _)| *location == node)
+            .map(|(_, name)| name.clone())
+            .collect()
     }
 
     pub(crate) fn export(&self, node: NodeUuid, path: &str) -> Option<Box<FoundExport>> {
@@ -87,8 +91,8 @@ impl Nodes {
     }
 
     pub(super) fn guests_on(&self, node: NodeUuid) -> Vec<GuestReport> {
-        let here = self.guests.iter().filter(|(id, _)| self.places.get(id) == Some(&node));
-        here.map(|(_, guest)| guest.clone()).collect()
+        let on_node = self.guests.iter().filter(|(id, _)| self.places.get(id) == Some(&node));
+        on_node.map(|(_, guest)| guest.clone()).collect()
     }
 
     pub(crate) fn call(&mut self, node: NodeUuid, call: &NodeCall) -> Result<(), Fault> {
@@ -131,8 +135,8 @@ impl Nodes {
                     (None, _) => {
                         self.disks.remove(&id);
                         let size = self.sizes.remove(&id);
-                        let place = (node, call.disk.location.to_string());
-                        self.volumes.extend(size.map(|size| (place, size)));
+                        let key = (node, call.disk.location.to_string());
+                        self.volumes.extend(size.map(|size| (key, size)));
                     }
                     (Some(_), None) if self.disks.contains_key(&id) => {}
                     (Some(_), None) => return fail(format!("there is no {}", call.from)),
@@ -176,7 +180,9 @@ impl Nodes {
             | NodeCall::InstanceHotplug(_) => {}
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
             NodeCall::InstanceRunHelper(call) => {
-                call.spec.disks.iter().try_for_each(|disk| self.writable(node, disk))?;
+                for disk in &call.spec.disks {
+                    self.writable(node, disk)?;
+                }
                 if self.guests.contains_key(&call.spec.instance) {
                     return fail("a guest runs".into());
                 }
@@ -230,13 +236,13 @@ impl Nodes {
     /// Stops the guest with the call's epoch, or any guest if the call has no epoch.
     fn stop(&mut self, node: NodeUuid, call: &InstanceStop) {
         let instance = call.instance;
-        let meant = |report: &GuestReport| call.epoch.is_none_or(|epoch| epoch == report.epoch);
+        let has_epoch = |report: &GuestReport| call.epoch.is_none_or(|epoch| epoch == report.epoch);
         let is_here = self.places.get(&instance) == Some(&node);
-        if is_here && self.guests.get(&instance).is_some_and(meant) {
+        if is_here && self.guests.get(&instance).is_some_and(has_epoch) {
             self.guests.remove(&instance);
             self.places.remove(&instance);
         }
-        if self.shells.get(&(node, instance)).is_some_and(meant) {
+        if self.shells.get(&(node, instance)).is_some_and(has_epoch) {
             self.shells.remove(&(node, instance));
         }
         self.use_disks(node, &call.disks, MirrorRole::Secondary);
@@ -265,7 +271,7 @@ impl Nodes {
         if self.guests.get(&instance).is_some_and(|report| report.epoch == call.epoch) {
             return Ok(());
         }
-        let found = self.shells.get(&(node, instance)).filter(|it| it.epoch == call.epoch);
+        let found = self.shells.get(&(node, instance)).filter(|report| report.epoch == call.epoch);
         let Some(found) = found.cloned() else {
             return Err(Fault::new(FaultCode::EnvironmentError, "it is not here"));
         };
@@ -277,25 +283,25 @@ impl Nodes {
 
     /// The report that a node gives about a guest.
     pub(super) fn guest(&self, node: NodeUuid, instance: InstanceUuid) -> Option<&GuestReport> {
-        let here = self.places.get(&instance) == Some(&node);
-        let guest = self.guests.get(&instance).filter(|_| here);
+        let is_here = self.places.get(&instance) == Some(&node);
+        let guest = self.guests.get(&instance).filter(|_| is_here);
         guest.or_else(|| self.shells.get(&(node, instance)))
     }
 
     /// Kills the node's guests and makes all its replicas secondary.
     pub(crate) fn lose_power(&mut self, node: NodeUuid) {
         self.guests.retain(|id, _| self.places.get(id) != Some(&node));
-        self.places.retain(|_, place| *place != node);
-        self.shells.retain(|(at, _), _| *at != node);
-        for ((_, _), role) in self.disks.iter_mut().filter(|((at, _), _)| *at == node) {
+        self.places.retain(|_, location| *location != node);
+        self.shells.retain(|(location, _), _| *location != node);
+        for ((_, _), role) in self.disks.iter_mut().filter(|((location, _), _)| *location == node) {
             *role = role.map(|_| MirrorRole::Secondary);
         }
     }
 
     /// The size of a disk, or of a volume that could be adopted as this disk.
     pub(super) fn size(&self, node: NodeUuid, disk: &Volume) -> Option<MiB> {
-        let own = self.sizes.get(&(node, disk.uuid));
-        own.or_else(|| self.volumes.get(&(node, disk.location.to_string()))).copied()
+        let disk_size = self.sizes.get(&(node, disk.uuid));
+        disk_size.or_else(|| self.volumes.get(&(node, disk.location.to_string()))).copied()
     }
 
     /// Checks that a disk exists and is not a secondary replica.
@@ -321,20 +327,24 @@ impl Nodes {
     /// another epoch fails while anything of the old one remains.
     fn start(&mut self, node: NodeUuid, spec: &GuestSpec, paused: bool) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
-        if let Some(held) = self.guests.get_mut(&spec.instance) {
-            if held.epoch == spec.epoch {
+        if let Some(existing) = self.guests.get_mut(&spec.instance) {
+            if existing.epoch == spec.epoch {
                 if !paused {
-                    held.state = GuestState::Running;
+                    existing.state = GuestState::Running;
                 }
                 return Ok(());
             }
-            return fail(format!("epoch {} is still there", held.epoch));
+            return fail(format!("epoch {} is still there", existing.epoch));
         }
-        let sees = |at: NodeUuid, disk: &Volume| at == node || disk.template().is_everywhere();
-        let lacks = |disk: &&Volume| {
-            !self.disks.keys().any(|(at, uuid)| *uuid == disk.uuid && sees(*at, disk))
+        let is_reachable =
+            |location: NodeUuid, disk: &Volume| location == node || disk.template().is_everywhere();
+        let is_missing = |disk: &&Volume| {
+            !self
+                .disks
+                .keys()
+                .any(|(location, uuid)| *uuid == disk.uuid && is_reachable(*location, disk))
         };
-        if let Some(disk) = spec.disks.iter().find(lacks) {
+        if let Some(disk) = spec.disks.iter().find(is_missing) {
             return fail(format!("disk {} is not there", disk.index));
         }
         self.use_disks(node, &spec.disks, MirrorRole::Primary);

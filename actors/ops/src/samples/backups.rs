@@ -12,22 +12,24 @@ use super::exports::{import, with_export, with_kvm};
 use super::model::op;
 use crate::rig::Rig;
 
-fn add(more: Value) -> OpCode {
+fn add(overrides: Value) -> OpCode {
     let mut fields =
         json!({ "name": "main", "place": "/srv/b", "secrets": { "key": "5e".repeat(32) } });
-    more.as_object().into_iter().flatten().for_each(|(key, value)| fields[key] = value.clone());
+    for (key, value) in overrides.as_object().into_iter().flatten() {
+        fields[key] = value.clone();
+    }
     op("REPOSITORY_SET", fields)
 }
 
-pub(crate) fn with_repository(mut rig: Rig) -> Rig {
-    rig.run(add(json!({})));
-    rig
+pub(crate) fn with_repository(mut fixture: Rig) -> Rig {
+    fixture.run(add(json!({})));
+    fixture
 }
 
 /// The only backup in every repository. Its instance has two file-based disks.
 pub(crate) fn found() -> Option<Box<FoundExport>> {
-    let rig = with_export();
-    rig.state.nodes.keys().find_map(|node| rig.nodes.export(*node, "web1"))
+    let fixture = with_export();
+    fixture.state.nodes.keys().find_map(|node| fixture.nodes.export(*node, "web1"))
 }
 
 pub(crate) fn catalog() -> Vec<BackupInfo> {
@@ -35,7 +37,7 @@ pub(crate) fn catalog() -> Vec<BackupInfo> {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, rig| Sample { name, op, rig: with_repository(rig) };
+    let named = |name, op, fixture| Sample { name, op, rig: with_repository(fixture) };
     let web1 = || json!({ "instance_name": "web1" });
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let first_disk = json!({ "instance_name": "web1", "disks": [0] });

@@ -15,13 +15,13 @@ pub(crate) fn replace(mut fields: Value) -> OpCode {
 }
 
 pub(crate) fn with_lvm() -> Rig {
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| {
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.extend([DiskTemplate::Plain, DiskTemplate::Drbd]);
         cluster.policy.disk_templates.clone_from(&cluster.enabled_disk_templates);
         cluster.settings.vg_name = Some("vg0".into());
     });
-    rig
+    fixture
 }
 
 fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCreate {
@@ -31,17 +31,18 @@ fn one_disk(disk_template: DiskTemplate, mut op: InstanceCreate) -> InstanceCrea
 
 /// `web1` runs on node 2, with one DRBD disk and its replica on node 3.
 pub(crate) fn with_drbd() -> Rig {
-    let mut rig = with_lvm();
-    rig.run(one_disk(DiskTemplate::Drbd, create_mirrored()));
-    Rig { seed: 8, ..rig }
+    let mut fixture = with_lvm();
+    fixture.run(one_disk(DiskTemplate::Drbd, create_mirrored()));
+    Rig { seed: 8, ..fixture }
 }
 
 /// `web1` is stopped on node 2, and has one disk.
 pub(crate) fn with_stopped(template: DiskTemplate) -> Rig {
-    let mut rig = with_lvm();
-    rig.run(one_disk(template, if template.is_mirrored() { create_mirrored() } else { create() }));
-    rig.run(shutdown());
-    Rig { seed: 8, ..rig }
+    let mut fixture = with_lvm();
+    fixture
+        .run(one_disk(template, if template.is_mirrored() { create_mirrored() } else { create() }));
+    fixture.run(shutdown());
+    Rig { seed: 8, ..fixture }
 }
 
 pub(crate) fn convert(template: DiskTemplate) -> OpCode {
@@ -51,14 +52,14 @@ pub(crate) fn convert(template: DiskTemplate) -> OpCode {
 
 /// `web1` runs under KVM on node 2, and has one disk.
 pub(crate) fn with_kvm(template: DiskTemplate) -> Rig {
-    let mut rig = with_lvm();
-    rig.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
-    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
-    rig.run(one_disk(
+    let mut fixture = with_lvm();
+    fixture.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
+    fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    fixture.run(one_disk(
         template,
         InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() },
     ));
-    Rig { seed: 8, ..rig }
+    Rig { seed: 8, ..fixture }
 }
 
 pub(crate) fn on_snapshot(verb: &str, name: &str) -> OpCode {
@@ -68,9 +69,9 @@ pub(crate) fn on_snapshot(verb: &str, name: &str) -> OpCode {
 
 /// `web1` is stopped, and has the snapshot `old`.
 pub(crate) fn with_snapshot() -> Rig {
-    let mut rig = with_stopped(DiskTemplate::File);
-    rig.run(on_snapshot("TAKE", "old"));
-    Rig { seed: 9, ..rig }
+    let mut fixture = with_stopped(DiskTemplate::File);
+    fixture.run(on_snapshot("TAKE", "old"));
+    Rig { seed: 9, ..fixture }
 }
 
 pub(crate) fn move_live() -> OpCode {
@@ -79,7 +80,7 @@ pub(crate) fn move_live() -> OpCode {
 
 pub(super) fn all() -> Vec<Sample> {
     use DiskTemplate::{Drbd, File, Plain};
-    let named = |name, op, rig| Sample { name, op, rig };
+    let named = |name, op, fixture| Sample { name, op, rig: fixture };
     let web1 = json!({ "instance_name": "web1" });
     let to_node3 = json!({ "instance_name": "web1", "target_node": "node3" });
     let mut lost = with_stopped(Drbd);

@@ -10,41 +10,43 @@ use super::model::op;
 use super::{Sample, create};
 use crate::rig::Rig;
 
-fn with_fields(name: &str, mut usual: Value, more: Value) -> OpCode {
-    usual["instance_name"] = json!("web1");
-    more.as_object().into_iter().flatten().for_each(|(key, value)| usual[key] = value.clone());
-    op(name, usual)
+fn with_fields(name: &str, mut fields: Value, overrides: Value) -> OpCode {
+    fields["instance_name"] = json!("web1");
+    for (key, value) in overrides.as_object().into_iter().flatten() {
+        fields[key] = value.clone();
+    }
+    op(name, fields)
 }
 
-pub(crate) fn export(more: Value) -> OpCode {
-    with_fields("BACKUP_EXPORT", json!({ "target_node": "node3" }), more)
+pub(crate) fn export(overrides: Value) -> OpCode {
+    with_fields("BACKUP_EXPORT", json!({ "target_node": "node3" }), overrides)
 }
 
-pub(crate) fn import(more: Value) -> OpCode {
-    let usual = json!({ "mode": "import", "disk_template": "file", "pnode": "node2" });
-    with_fields("INSTANCE_CREATE", usual, more)
+pub(crate) fn import(overrides: Value) -> OpCode {
+    let fields = json!({ "mode": "import", "disk_template": "file", "pnode": "node2" });
+    with_fields("INSTANCE_CREATE", fields, overrides)
 }
 
 /// `web1` runs on node 2, with two file-based disks and a NIC.
 pub(crate) fn with_running() -> Rig {
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     let mut op = create();
     op.nics.push(NicRequest { ip: "192.0.2.7".parse().ok(), ..NicRequest::default() });
     op.tags = vec!["a".into(), "none".into()];
     op.beparams.vcpus = Some(2);
-    rig.run(op);
-    Rig { seed: 8, ..rig }
+    fixture.run(op);
+    Rig { seed: 8, ..fixture }
 }
 
 /// Only the export of `web1` is left, on node 3.
 pub(crate) fn with_export() -> Rig {
-    let mut rig = with_running();
-    rig.run(export(json!({ "remove_instance": true })));
-    Rig { seed: 9, ..rig }
+    let mut fixture = with_running();
+    fixture.run(export(json!({ "remove_instance": true })));
+    Rig { seed: 9, ..fixture }
 }
 
-pub(crate) fn prepare(more: Value) -> OpCode {
-    with_fields("BACKUP_PREPARE", json!({}), more)
+pub(crate) fn prepare(overrides: Value) -> OpCode {
+    with_fields("BACKUP_PREPARE", json!({}), overrides)
 }
 
 pub(crate) fn claim() -> OpCode {
@@ -57,15 +59,17 @@ pub(crate) fn preview() -> OpCode {
 
 /// `web1` has mirrored disks, and is marked offline.
 pub(crate) fn with_offline() -> Rig {
-    let mut rig = with_stopped(DiskTemplate::Drbd);
-    rig.run(with_fields("INSTANCE_SET_PARAMS", json!({}), json!({ "offline": true })));
-    rig
+    let mut fixture = with_stopped(DiskTemplate::Drbd);
+    fixture.run(with_fields("INSTANCE_SET_PARAMS", json!({}), json!({ "offline": true })));
+    fixture
 }
 
-pub(crate) fn remote_import(more: Value) -> OpCode {
+pub(crate) fn remote_import(overrides: Value) -> OpCode {
     let handshake = json!({ "node": "n", "address": "a:1", "authority": "f", "secret": "s" });
     let mut fields = json!({ "mode": "remote-import", "source_handshake": handshake });
-    more.as_object().into_iter().flatten().for_each(|(key, it)| fields[key] = it.clone());
+    for (key, value) in overrides.as_object().into_iter().flatten() {
+        fields[key] = value.clone();
+    }
     import(fields)
 }
 
@@ -77,22 +81,22 @@ pub(crate) fn zeroing_export() -> OpCode {
 }
 
 pub(crate) fn with_kvm() -> Rig {
-    let mut rig = Rig::new();
-    rig.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
-    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
-    rig
+    let mut fixture = Rig::new();
+    fixture.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
+    fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    fixture
 }
 
 /// `web1` runs under kvm, in a cluster that has a zeroing image.
 pub(crate) fn with_helpers() -> Rig {
-    let mut rig = with_kvm();
-    rig.run(InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() });
-    rig.run(op("CLUSTER_SET_PARAMS", json!({ "zeroing_image": "/srv/zero.raw" })));
-    rig
+    let mut fixture = with_kvm();
+    fixture.run(InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() });
+    fixture.run(op("CLUSTER_SET_PARAMS", json!({ "zeroing_image": "/srv/zero.raw" })));
+    fixture
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, rig| Sample { name, op, rig };
+    let named = |name, op, fixture| Sample { name, op, rig: fixture };
     let long_sleep = export(json!({ "long_sleep": true }));
     vec![
         named("export from snapshots", export(json!({})), with_drbd()),

@@ -30,9 +30,9 @@ pub(crate) fn add() -> OpCode {
 }
 
 /// Node 3 has the image `debian`.
-pub(crate) fn with_image(mut rig: Rig) -> Rig {
-    rig.run(add());
-    Rig { seed: 11, ..rig }
+pub(crate) fn with_image(mut fixture: Rig) -> Rig {
+    fixture.run(add());
+    Rig { seed: 11, ..fixture }
 }
 
 pub(crate) fn install() -> InstanceCreate {
@@ -40,16 +40,16 @@ pub(crate) fn install() -> InstanceCreate {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let named = |name, op, rig| Sample { name, op, rig };
+    let named = |name, op, fixture| Sample { name, op, rig: fixture };
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let capture = op("IMAGE_CAPTURE", json!({ "image_name": "base", "instance_name": "web1" }));
-    let again =
+    let reinstall =
         op("INSTANCE_REINSTALL", json!({ "instance_name": "web1", "os_type": "image:debian" }));
     vec![
         named("add image", add(), Rig::new()),
         named("capture", capture, stopped()),
         named("install an image", install().into(), with_image(Rig::new())),
-        named("reinstall an image", again, with_image(stopped())),
+        named("reinstall an image", reinstall, with_image(stopped())),
         named(
             "remove image",
             op("IMAGE_REMOVE", json!({ "image_name": "debian" })),

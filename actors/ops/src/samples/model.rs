@@ -24,10 +24,10 @@ pub(crate) fn assign(group: &str, nodes: &[&str]) -> OpCode {
 }
 
 /// Node 3 is in the group `rack2`.
-pub(crate) fn with_rack(mut rig: Rig) -> Rig {
-    rig.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
-    rig.run(assign("rack2", &["node3"]));
-    rig
+pub(crate) fn with_rack(mut fixture: Rig) -> Rig {
+    fixture.run(op("GROUP_ADD", json!({ "group_name": "rack2" })));
+    fixture.run(assign("rack2", &["node3"]));
+    fixture
 }
 
 fn add_network() -> OpCode {
@@ -44,10 +44,10 @@ pub(crate) fn connect(network: &str, group: &str, link: &str) -> OpCode {
 }
 
 /// `net1` is connected to the default group.
-pub(crate) fn with_network(mut rig: Rig) -> Rig {
-    rig.run(add_network());
-    rig.run(connect("net1", "default", "br1"));
-    rig
+pub(crate) fn with_network(mut fixture: Rig) -> Rig {
+    fixture.run(add_network());
+    fixture.run(connect("net1", "default", "br1"));
+    fixture
 }
 
 /// `base` with these NICs.
@@ -57,27 +57,30 @@ pub(crate) fn with_nics(base: InstanceCreate, nics: Value) -> InstanceCreate {
 
 /// `web1` has no disks, and runs on node 2.
 pub(crate) fn with_movable() -> Rig {
-    let mut rig = Rig::new();
-    rig.run(InstanceCreate { start: true, ..diskless() });
-    rig
+    let mut fixture = Rig::new();
+    fixture.run(InstanceCreate { start: true, ..diskless() });
+    fixture
 }
 
 /// The second disk of `web1` is detached, and named `data`.
 pub(crate) fn with_detached() -> Rig {
-    let mut rig = Rig::with_instance();
-    rig.run(modify(json!({ "disks": [[1, { "name": "data" }], ["detach", "data", {}]] })));
-    rig
+    let mut fixture = Rig::with_instance();
+    fixture.run(modify(json!({ "disks": [[1, { "name": "data" }], ["detach", "data", {}]] })));
+    fixture
 }
 
 /// Creates diskless instances on nodes that the allocator selects.
 pub(crate) fn batch(names: &[&str], memory: u32) -> OpCode {
-    let one = |name: &&str| {
+    let instance = |name: &&str| {
         json!({
             "instance_name": name, "disk_template": "diskless", "os_type": "debian",
             "beparams": { "maxmem": memory, "minmem": 1 },
         })
     };
-    op("INSTANCE_MULTI_ALLOC", json!({ "instances": names.iter().map(one).collect::<Vec<_>>() }))
+    op(
+        "INSTANCE_MULTI_ALLOC",
+        json!({ "instances": names.iter().map(instance).collect::<Vec<_>>() }),
+    )
 }
 
 pub(super) fn of_verify() -> Vec<Sample> {
@@ -108,8 +111,9 @@ pub(super) fn of_queries() -> Vec<Sample> {
 }
 
 pub(super) fn all() -> Vec<Sample> {
-    let sample = |name: &'static str, fields, rig| Sample { name, op: op(name, fields), rig };
-    let named = |name, op, rig| Sample { name, op, rig };
+    let sample =
+        |name: &'static str, fields, fixture| Sample { name, op: op(name, fields), rig: fixture };
+    let named = |name, op, fixture| Sample { name, op, rig: fixture };
     let network = || with_network(Rig::new());
     let rack = || with_rack(with_movable());
     let mut unconnected = Rig::new();

@@ -11,6 +11,6 @@ const CPU_LEVEL_MAX: u8 = 3;
 /// may come back.
 pub(crate) fn common_cpu_level(state: &ClusterState, node: NodeUuid) -> u8 {
     let group = state.nodes.get(&node).map(|node| node.group);
-    let hosts = state.nodes.values().filter(|it| it.vm_capable && Some(it.group) == group);
-    hosts.map(|it| it.cpu_level).min().unwrap_or_default().min(CPU_LEVEL_MAX)
+    let hosts = state.nodes.values().filter(|host| host.vm_capable && Some(host.group) == group);
+    hosts.map(|host| host.cpu_level).min().unwrap_or_default().min(CPU_LEVEL_MAX)
 }

@@ -25,14 +25,14 @@ pub(crate) fn check_intact(instance: &Instance) -> Result<(), Fault> {
 
 /// After an interrupted revert, some disks may be older than the others.
 pub(crate) fn check_not_reverting(instance: &Instance) -> Result<(), Fault> {
-    let open = instance.snapshots.iter().find(|it| it.state == SnapshotState::Reverting);
-    open.map_or(Ok(()), |Snapshot { name, .. }| {
-        Err(wrong_state(format!(
-            "the disks of instance {0} are only partly reverted to snapshot {name}; run \
-             `gnt-instance revert-snapshot {0} {name}` again",
-            instance.name
-        )))
-    })
+    let reverting =
+        instance.snapshots.iter().find(|snapshot| snapshot.state == SnapshotState::Reverting);
+    let Some(Snapshot { name, .. }) = reverting else { return Ok(()) };
+    Err(wrong_state(format!(
+        "the disks of instance {0} are only partly reverted to snapshot {name}; run \
+         `gnt-instance revert-snapshot {0} {name}` again",
+        instance.name
+    )))
 }
 
 /// The step that marks disks as damaged, or as usable for `None`. It is never rolled back.

@@ -36,25 +36,26 @@ pub(crate) fn measured(facts: &Facts, node: &Node, instance: &Instance) -> Resul
 
 /// The answers of the finished steps that created or grew a replica of the disk.
 fn allocations(disk: &Disk, done: &[StepRecord]) -> Vec<Option<Allocation>> {
-    let of_disk = |record: &StepRecord| {
+    let allocation = |record: &StepRecord| {
         let created =
             record.call::<DiskCreate>().map(|call| (&call.disk, record.answer::<DiskCreate>()));
         let grown = record.call::<DiskGrow>().map(|call| (&call.disk, record.answer::<DiskGrow>()));
         let (volume, answer) = created.or(grown)?;
         (volume.uuid == disk.uuid).then(|| answer.copied())
     };
-    done.iter().filter_map(of_disk).collect()
+    done.iter().filter_map(allocation).collect()
 }
 
 /// Whether every storage backend that allocated space for the disk reported that it reads as zeros.
 pub(crate) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
-    let all = allocations(disk, done);
-    !all.is_empty() && all.iter().all(|answer| answer.is_some_and(|new| new.reads_as_zeros))
+    let answers = allocations(disk, done);
+    !answers.is_empty()
+        && answers.iter().all(|answer| answer.is_some_and(|allocation| allocation.reads_as_zeros))
 }
 
 /// The disk with the size that its storage has given it.
 pub(crate) fn allocated_disk(disk: &Disk, done: &[StepRecord]) -> Disk {
-    let sizes = allocations(disk, done).into_iter().flatten().map(|new| new.size);
+    let sizes = allocations(disk, done).into_iter().flatten().map(|allocation| allocation.size);
     Disk { size: sizes.min().unwrap_or_default().max(disk.size), ..disk.clone() }
 }
 

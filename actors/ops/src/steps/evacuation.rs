@@ -51,8 +51,8 @@ pub(crate) fn target_groups(
 }
 
 /// The UUIDs of the target groups, separated by spaces, for hooks.
-pub(crate) fn listed(leaving: Result<Leaving<'_>, Fault>) -> String {
-    let groups = leaving.ok().and_then(|leaving| leaving.groups).unwrap_or_default();
+pub(crate) fn listed(evacuation: Result<Leaving<'_>, Fault>) -> String {
+    let groups = evacuation.ok().and_then(|evacuation| evacuation.groups).unwrap_or_default();
     groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
@@ -60,14 +60,23 @@ fn choice<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    leaving: Leaving<'a>,
+    evacuation: Leaving<'a>,
 ) -> Result<Choice<'a>, Fault> {
     let cluster = guest::cluster(state)?;
     let mut nodes = takers(state);
-    nodes.retain(|node| leaving.groups.as_ref().is_none_or(|groups| groups.contains(&node.group)));
-    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
+    nodes.retain(|node| {
+        evacuation.groups.as_ref().is_none_or(|groups| groups.contains(&node.group))
+    });
+    let candidates = nodes.iter().map(|node| node.name.to_string()).collect();
     let allocator = allocator::allocator(iallocator, cluster);
-    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Away(leaving), fit })
+    Ok(Choice {
+        allocator,
+        state,
+        cluster,
+        facts,
+        wanted: Wanted::Away(evacuation),
+        fit: candidates,
+    })
 }
 
 /// The query that runs the allocator, if it is external.
@@ -75,32 +84,43 @@ pub(crate) fn more_facts<'a>(
     iallocator: Option<&'a String>,
     state: &'a ClusterState,
     facts: &'a Facts,
-    leaving: Result<Leaving<'a>, Fault>,
+    evacuation: Result<Leaving<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
-    allocator::question(iallocator, state, || choice(iallocator, state, facts, leaving?))
+    allocator::question(iallocator, state, || choice(iallocator, state, facts, evacuation?))
 }
 
 /// Plans one job for each instance. With `restarts`, running guests fail over instead of migrating.
 pub(crate) fn plan<'a>(
     iallocator: Option<&'a String>,
-    (state, facts): (&'a ClusterState, &'a Facts),
-    leaving: Leaving<'a>,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+    evacuation: Leaving<'a>,
     restarts: bool,
 ) -> Result<FollowUps, Fault> {
-    let mut instances = leaving.instances.clone();
+    let mut instances = evacuation.instances.clone();
     instances.sort_by(|a, b| a.name.cmp(&b.name));
     let mut plan = FollowUps::default();
     if instances.is_empty() {
         plan.lines.push(" - INFO: No instances to move".to_owned());
         return Ok(plan);
     }
-    let is_bound = |it: &&&Instance| it.disk_template.rules().reach == Reach::Node;
-    refuse(instances.iter().filter(is_bound).map(|it| (*it, "its disks exist only on its node")))?;
-    let places = choice(iallocator, state, facts, leaving)?.choose_all()?;
-    refuse(instances.iter().filter_map(|it| Some((*it, places.of(&it.name).err()?))))?;
+    let has_local_disks =
+        |instance: &&&Instance| instance.disk_template.rules().reach == Reach::Node;
+    refuse(
+        instances
+            .iter()
+            .filter(has_local_disks)
+            .map(|instance| (*instance, "its disks exist only on its node")),
+    )?;
+    let placements = choice(iallocator, state, facts, evacuation)?.choose_all()?;
+    refuse(
+        instances
+            .iter()
+            .filter_map(|instance| Some((*instance, placements.of(&instance.name).err()?))),
+    )?;
     for instance in instances {
-        let nodes = places.of(&instance.name).unwrap_or_default();
-        add_job(&mut plan, state, (instance, nodes), restarts);
+        let nodes = placements.of(&instance.name).unwrap_or_default();
+        add_job(&mut plan, state, instance, nodes, restarts);
     }
     Ok(plan)
 }
@@ -110,7 +130,8 @@ pub(crate) fn plan<'a>(
 pub(crate) fn add_job(
     plan: &mut FollowUps,
     state: &ClusterState,
-    (instance, nodes): (&Instance, &[NodeName]),
+    instance: &Instance,
+    nodes: &[NodeName],
     restarts: bool,
 ) {
     let Some(target) = nodes.first() else { return };
@@ -119,8 +140,8 @@ pub(crate) fn add_job(
     let mut secondary = instance.secondary.and_then(name);
     let mut is_offline = state.nodes.get(&instance.primary).is_none_or(|node| node.offline);
     let mut ops = Vec::new();
-    let mut add = |(op, how): (OpCode, &str), node: &NodeName| {
-        plan.lines.push(format!(" - INFO: Instance {} {how} node {node}", instance.name));
+    let mut add = |(op, description): (OpCode, &str), node: &NodeName| {
+        plan.lines.push(format!(" - INFO: Instance {} {description} node {node}", instance.name));
         ops.push(op.into());
     };
     let copy = |node: &NodeName| {
@@ -138,21 +159,25 @@ pub(crate) fn add_job(
         primary = Some(next);
         is_offline = false;
     }
-    if let Some(wanted) = nodes.get(1).filter(|wanted| secondary.is_some_and(|it| it != *wanted)) {
-        add(copy(wanted), wanted);
+    if let Some(new_secondary) = nodes
+        .get(1)
+        .filter(|new_secondary| secondary.is_some_and(|current| current != *new_secondary))
+    {
+        add(copy(new_secondary), new_secondary);
     }
-    plan.jobs.extend((!ops.is_empty()).then_some(NewJob { ops }));
+    if !ops.is_empty() {
+        plan.jobs.push(NewJob { ops });
+    }
 }
 
 /// Fails if there is any instance in `stuck`, and names the instances with their reasons.
 fn refuse<'a, Reason: std::fmt::Display>(
     stuck: impl Iterator<Item = (&'a Instance, Reason)>,
 ) -> Result<(), Fault> {
-    let all = some_names(stuck.map(|(instance, why)| format!("{} ({why})", instance.name)));
-    all.map_or(Ok(()), |all| {
-        let text = format!("Unable to evacuate instances {all}; nothing was moved");
-        Err(Fault::new(FaultCode::InsufficientResources, text))
-    })
+    let names = some_names(stuck.map(|(instance, reason)| format!("{} ({reason})", instance.name)));
+    let Some(names) = names else { return Ok(()) };
+    let text = format!("Unable to evacuate instances {names}; nothing was moved");
+    Err(Fault::new(FaultCode::InsufficientResources, text))
 }
 
 fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {

@@ -53,17 +53,17 @@ mod tests {
             (false, Plain, Some(1), Some("cannot have spindles")),
             (true, Plain, Some(0), Some("at least 1")),
         ];
-        for (is_exclusive, disk_template, spindles, refusal) in cases {
-            let mut rig = with_lvm();
-            rig.change_cluster(|cluster| {
+        for (is_exclusive, disk_template, spindles, expected) in cases {
+            let mut fixture = with_lvm();
+            fixture.change_cluster(|cluster| {
                 cluster.settings.ndparams.exclusive_storage = Some(is_exclusive);
             });
             let op = if disk_template == Drbd { create_mirrored() } else { create() };
             let disks = vec![DiskRequest { spindles, ..op.disks[0].clone() }];
             let op = InstanceCreate { disk_template, disks, ..op }.into();
-            let said = crate::arguments(&op).and_then(|()| rig.check(&op)).err();
-            assert_eq!(said.is_some(), refusal.is_some(), "{said:?}");
-            assert!(said.zip(refusal).is_none_or(|(said, part)| said.message.contains(part)));
+            let error = crate::arguments(&op).and_then(|()| fixture.check(&op)).err();
+            assert_eq!(error.is_some(), expected.is_some(), "{error:?}");
+            assert!(error.zip(expected).is_none_or(|(error, part)| error.message.contains(part)));
         }
     }
 }

@@ -16,10 +16,10 @@ const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks
 pub(crate) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
     let mut steps = Vec::new();
     for disk in instance.volumes(node).into_iter().filter(|disk| disk.template().is_everywhere()) {
-        let says = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
+        let message = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
             .then(|| WAITS_FOR_LEASE.to_owned());
         let name = format!("keep other nodes from writing to disk {}", disk.index);
-        steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(says));
+        steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(message));
     }
     steps
 }
@@ -45,12 +45,12 @@ pub(crate) fn release_or_fence(
 ) -> Vec<Step> {
     let can_fence = instance.disk_template.features().fencing == Fencing::Blocklist;
     let releases = release_steps(instance).into_iter();
-    let mut all: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
-    let is_release = |record: &StepRecord| all.iter().any(|step| step.act == record.step.act);
+    let mut planned: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
+    let is_release = |record: &StepRecord| planned.iter().any(|step| step.act == record.step.act);
     if done.iter().any(|record| record.has_failed() && is_release(record)) {
-        all.extend(steps(instance, node));
+        planned.extend(steps(instance, node));
     }
-    all
+    planned
 }
 
 /// Whether a migration may have left the guest running on a node that is marked offline.

@@ -17,7 +17,10 @@ fn uses(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
 
 /// Checks that an instance has the firmware disks that it needs, and that they are valid.
 pub(crate) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
-    FirmwareDisk::ALL.into_iter().try_for_each(|kind| check_one(instance, hvparams, kind))
+    for kind in FirmwareDisk::ALL {
+        check_one(instance, hvparams, kind)?;
+    }
+    Ok(())
 }
 
 fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
@@ -52,17 +55,21 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
 /// Returns a warning if an instance switches to secure boot but keeps its UEFI variables, because
 /// only a new variable store gets keys.
 pub(crate) fn lacks_keys(
-    (old, before): (&Instance, &HvParams),
-    (new, after): (&Instance, &HvParams),
+    old: &Instance,
+    before: &HvParams,
+    new: &Instance,
+    after: &HvParams,
 ) -> Option<String> {
-    let store = |it: &Instance| {
-        it.disks.iter().find(|it| it.firmware() == Some(FirmwareDisk::Variables)).map(|it| it.uuid)
+    let store = |instance: &Instance| {
+        let mut disks = instance.disks.iter();
+        disks.find(|disk| disk.firmware() == Some(FirmwareDisk::Variables)).map(|disk| disk.uuid)
     };
-    let is = |params: &HvParams, firmware| match params {
+    let has_firmware = |params: &HvParams, firmware| match params {
         HvParams::Kvm(kvm) => kvm.firmware == firmware,
         _ => false,
     };
-    let becomes_secure = is(before, Firmware::Uefi) && is(after, Firmware::UefiSecure);
+    let becomes_secure =
+        has_firmware(before, Firmware::Uefi) && has_firmware(after, Firmware::UefiSecure);
     (becomes_secure && store(old) == store(new)).then(|| {
         " - WARNING: Secure boot is not enforced until disk efivars has keys. To get Microsoft's, \
          stop the instance and use `--disk efivars:remove --disk add:size=4M,name=efivars`"
@@ -79,7 +86,9 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
         OpCode::InstanceCreate(op) if op.mode == CreateMode::Import => {}
         OpCode::InstanceCreate(op) => add_to(op, cluster),
         OpCode::InstanceMultiAlloc(op) => {
-            op.instances.iter_mut().for_each(|op| add_to(op, cluster));
+            for op in &mut op.instances {
+                add_to(op, cluster);
+            }
         }
         _ => {}
     }
@@ -89,9 +98,9 @@ pub fn add_disk(op: &mut OpCode, state: &ClusterState) {
 /// reject.
 pub(crate) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
-    let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
-    let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };
-    let hvparams = super::parameters::hvparams(op, &own, cluster);
+    let Some(overrides) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
+    let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()).cloned() else { return };
+    let hvparams = super::parameters::hvparams(op, &overrides, cluster);
     for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
         let size = FIRMWARE_DISK_SIZE;
         let name = Some(kind.name().to_owned());
@@ -119,34 +128,34 @@ mod tests {
 
     #[test]
     fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
-        let mut rig = Rig::new();
-        rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
+        let mut fixture = Rig::new();
+        fixture.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
         let kvm = HypervisorKind::Kvm;
         let fake = HypervisorKind::Fake;
         for (kind, tpm, expected) in [(kvm, false, 3), (kvm, true, 4), (fake, true, 2)] {
-            rig.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);
+            fixture.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);
             let mut op = InstanceCreate { hypervisor: Some(kind), ..create() }.into();
-            add_disk(&mut op, &rig.state);
-            add_disk(&mut op, &rig.state);
+            add_disk(&mut op, &fixture.state);
+            add_disk(&mut op, &fixture.state);
             let OpCode::InstanceCreate(op) = op else { panic!("the same opcode") };
             assert_eq!(op.disks.len(), expected, "{kind}");
         }
     }
 
     #[test]
-    fn the_name_is_only_for_a_small_disk_that_is_not_the_first() {
-        let mut rig = Rig::with_instance();
+    fn firmware_disk_name_requires_a_small_new_disk_that_is_not_the_first() {
+        let mut fixture = Rig::with_instance();
         let add = |index, size| {
             modify(json!({ "disks": [["add", index, { "size": size, "name": "efivars" }]] }))
         };
-        assert!(rig.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
-        assert!(rig.refusal(add(0, 4)).1.contains("first disk"));
-        rig.run(modify(json!({ "disks": [["add", -1, { "size": 4 }]] })));
+        assert!(fixture.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
+        assert!(fixture.refusal(add(0, 4)).1.contains("first disk"));
+        fixture.run(modify(json!({ "disks": [["add", -1, { "size": 4 }]] })));
         let rename = modify(json!({ "disks": [["modify", 2, { "name": "efivars" }]] }));
-        assert!(rig.refusal(rename).1.contains("only a new disk"));
-        rig.run(modify(json!({ "disks": [["remove", 2, {}]] })));
-        rig.run(add(-1, 4));
+        assert!(fixture.refusal(rename).1.contains("only a new disk"));
+        fixture.run(modify(json!({ "disks": [["remove", 2, {}]] })));
+        fixture.run(add(-1, 4));
         let grow = json!({ "instance_name": "web1", "disk": 2, "amount": 100 });
-        assert!(rig.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
+        assert!(fixture.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
     }
 }

@@ -34,15 +34,16 @@ struct Open {
 impl Unfinished {
     /// Collects the growths to finish before a start on `node`.
     pub(crate) fn of(state: &ClusterState, instance: &Instance, node: NodeUuid) -> Self {
-        let wipes = state.cluster.as_ref().is_some_and(|it| it.settings.prealloc_wipe_disks);
-        let open = |disk: &Disk| Open {
+        let wipes =
+            state.cluster.as_ref().is_some_and(|cluster| cluster.settings.prealloc_wipe_disks);
+        let pending = |disk: &Disk| Open {
             disk: disk.clone(),
             node,
             volume: grown(instance, disk, node),
             wipe_from: unused_from(instance, disk).filter(|_| wipes),
         };
         let disks = instance.disks.iter().filter(|disk| !disk.template().is_mirrored());
-        Self(disks.filter(|disk| disk.growth.is_some()).map(open).collect())
+        Self(disks.filter(|disk| disk.growth.is_some()).map(pending).collect())
     }
 
     /// The steps to run just before the guest starts.
@@ -52,8 +53,11 @@ impl Unfinished {
             let grow = Act::call(*node, DiskGrow { disk: volume.clone() });
             let has_failed =
                 done.iter().any(|record| record.step.act == grow && had_no_effect(record));
-            let says = format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
-            steps.push(Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(says));
+            let message =
+                format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
+            steps.push(
+                Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(message),
+            );
             if has_failed {
                 continue;
             }

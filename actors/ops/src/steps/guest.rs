@@ -251,8 +251,8 @@ pub(crate) fn all_queries(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let own = (primary(state, instance)?.uuid, guest_query(instance));
-    Ok(elsewhere_queries(state, instance).chain([own]).collect())
+    let on_primary = (primary(state, instance)?.uuid, guest_query(instance));
+    Ok(elsewhere_queries(state, instance).chain([on_primary]).collect())
 }
 
 /// Queries the other nodes that may have a guest of the instance: the secondary node, a migration
@@ -263,12 +263,11 @@ pub(crate) fn elsewhere_queries(
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> + use<> {
     let former = instance.unstopped.iter().filter(|node| state.nodes.contains_key(*node));
     let secondary = instance.secondary.filter(|node| state.nodes.contains_key(node));
-    let reaches = |node: &&Arc<Node>| node.vm_capable && !node.offline;
-    let everywhere = instance.disk_template.is_everywhere();
-    let reaching = state.nodes.values().filter(|_| everywhere).filter(reaches);
+    let can_host = |node: &&Arc<Node>| node.vm_capable && !node.offline;
+    let is_shared = instance.disk_template.is_everywhere();
+    let sharing = state.nodes.values().filter(|_| is_shared).filter(can_host);
     let target = migration_target(state, instance).map(|node| node.uuid);
-    let nodes =
-        former.copied().chain(secondary).chain(target).chain(reaching.map(|node| node.uuid));
+    let nodes = former.copied().chain(secondary).chain(target).chain(sharing.map(|node| node.uuid));
     let nodes: BTreeSet<NodeUuid> = nodes.filter(|node| *node != instance.primary).collect();
     let query = guest_query(instance);
     nodes.into_iter().map(move |node| (node, query.clone()))
@@ -291,13 +290,13 @@ pub(crate) struct Stray {
 
 /// Returns the guests that other nodes reported. Nodes that did not respond are skipped.
 pub(crate) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -> Vec<Stray> {
-    let question = guest_question(instance);
+    let query = guest_question(instance);
     let stray = |(node, _)| {
-        let report = facts.answer(node, &question)?.as_ref()?;
+        let report = facts.answer(node, &query)?.as_ref()?;
         let name = state.nodes.get(&node)?.name.clone();
         let executes = report.state == GuestState::Running;
         let is_leaving = report.state == GuestState::Leaving;
-        let is_lost = is_leaving && facts.answer(instance.primary, &question) == Some(&None);
+        let is_lost = is_leaving && facts.answer(instance.primary, &query) == Some(&None);
         let is_leftover =
             (report.state == GuestState::Moved || is_lost) && report.epoch < instance.run_epoch;
         Some(Stray { node, name, epoch: report.epoch, executes, is_leaving, is_leftover })
@@ -345,30 +344,34 @@ pub(crate) fn not_elsewhere(
 ) -> Result<(), Fault> {
     migration_target_answers(state, facts, instance)?;
     let mut strays = strays(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
-    let Some(Stray { node, name: place, is_leaving, .. }) =
+    let Some(Stray { node, name: node_name, is_leaving, .. }) =
         strays.find(|stray| Some(stray.node) != target)
     else {
         return Ok(());
     };
     let name = &instance.name;
-    let text = match instance.secondary == Some(node) {
-        _ if is_leaving => format!(
-            "a part of the memory of instance {name} is still on node {place}; `gnt-instance \
+    let text = if is_leaving {
+        format!(
+            "a part of the memory of instance {name} is still on node {node_name}; `gnt-instance \
              migrate --cleanup {name}` fetches it, `gnt-instance shutdown {name}` discards it"
-        ),
-        true => format!(
-            "instance {name} runs on its secondary node {place}; `gnt-instance migrate --cleanup \
-             {name}` makes that its primary node, `gnt-instance shutdown {name}` stops it there"
-        ),
-        false if instance.open_migration.is_some_and(|open| open.target == node) => format!(
-            "a migration of instance {name} to node {place} did not finish; `gnt-instance migrate \
-             --cleanup {name}` finds out where it runs"
-        ),
-        false => format!(
-            "instance {name} still runs on its former node {place}; `gnt-instance shutdown {name}` \
-             stops it there. After a recovery of the cluster, `gnt-instance migrate --cleanup \
-             {name}` may be able to keep it running"
-        ),
+        )
+    } else if instance.secondary == Some(node) {
+        format!(
+            "instance {name} runs on its secondary node {node_name}; `gnt-instance migrate \
+             --cleanup {name}` makes that its primary node, `gnt-instance shutdown {name}` stops \
+             it there"
+        )
+    } else if instance.open_migration.is_some_and(|open| open.target == node) {
+        format!(
+            "a migration of instance {name} to node {node_name} did not finish; `gnt-instance \
+             migrate --cleanup {name}` finds out where it runs"
+        )
+    } else {
+        format!(
+            "instance {name} still runs on its former node {node_name}; `gnt-instance shutdown \
+             {name}` stops it there. After a recovery of the cluster, `gnt-instance migrate \
+             --cleanup {name}` may be able to keep it running"
+        )
     };
     Err(Fault::new(FaultCode::WrongState, text))
 }
@@ -419,7 +422,8 @@ pub(crate) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     let hvparams = cluster.hvparams_of(instance);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
     hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
-    firmware::check(instance, &hvparams).and_then(|()| super::parameters::check_modes(instance))?;
+    firmware::check(instance, &hvparams)?;
+    super::parameters::check_modes(instance)?;
     beparams.check_memory_range().map_err(|MemoryRangeError { minmem, maxmem }| {
         let text = format!(
             "beparams: minmem of {minmem} MiB exceeds maxmem of {maxmem} MiB; -B memory=SIZE sets \
@@ -439,8 +443,8 @@ pub(crate) fn not_offline(instance: &Instance) -> Result<(), Fault> {
 }
 
 /// The action that changes an instance, provided that it still has this serial number.
-pub(crate) fn change(instance: InstanceUuid, read: Serial, change: InstanceChange) -> Act {
-    Act::change(ConfigDelta::InstanceChange { instance, expected: Some(read), change })
+pub(crate) fn change(instance: InstanceUuid, serial: Serial, change: InstanceChange) -> Act {
+    Act::change(ConfigDelta::InstanceChange { instance, expected: Some(serial), change })
 }
 
 /// The step that starts a guest.
@@ -536,11 +540,11 @@ pub(crate) fn check_timeout(timeout: Millis) -> Result<(), Fault> {
 }
 
 /// Derives a UUID from the facts, so that repeating a check gives the same plan.
-pub(crate) fn derived(facts: &Facts, what: &str, index: u32) -> Uuid {
+pub(crate) fn derived(facts: &Facts, purpose: &str, index: u32) -> Uuid {
     let mut hasher = Sha256::new();
     hasher.update(facts.seed.map(u64::to_be_bytes).as_flattened());
     hasher.update(facts.now.0.to_be_bytes());
-    hasher.update(what.as_bytes());
+    hasher.update(purpose.as_bytes());
     hasher.update(index.to_be_bytes());
     let hash = hasher.finalize();
     let mut bytes = [0; 16];

@@ -30,8 +30,10 @@ pub(crate) enum Imaging {
 impl Imaging {
     /// Selects the image, if any. `instance` has the OS and the parameters of the installation.
     pub(crate) fn of(
-        (state, facts): (&ClusterState, &Facts),
-        (instance, node): (&Instance, &Node),
+        state: &ClusterState,
+        facts: &Facts,
+        instance: &Instance,
+        node: &Node,
         secret: &SecretParams,
     ) -> Result<Option<Self>, Fault> {
         let disk_size = instance.disks.first().map(|disk| disk.size).unwrap_or_default();
@@ -46,7 +48,9 @@ impl Imaging {
                 Self::File(path.clone()),
             ),
             (Some(name), _) => {
-                secret.names().try_for_each(|name| Err(not_hidden(name)))?;
+                if let Some(parameter) = secret.names().next() {
+                    return Err(not_hidden(parameter));
+                }
                 let image = find_image(guest::cluster(state)?, name)?;
                 (
                     name,
@@ -105,33 +109,39 @@ fn fetch(
     node: &Node,
 ) -> Result<Vec<Step>, Fault> {
     let name = &image.name;
-    let is_there = image.nodes.contains(&node.uuid);
-    let others =
-        image.nodes.iter().filter(|it| **it != node.uuid).filter_map(|it| state.nodes.get(it));
-    let (offline, mut online): (Vec<_>, Vec<_>) = others.partition(|it| it.offline);
-    if online.is_empty() && !is_there {
-        return Err(wrong_state(match some_names(offline.iter().map(|it| it.name.as_str())) {
-            Some(names) => format!("all nodes that have image {name} are offline: {names}"),
-            None => format!("no node has image {name} any more; remove it and add it again"),
-        }));
+    let has_copy = image.nodes.contains(&node.uuid);
+    let others = image
+        .nodes
+        .iter()
+        .filter(|other| **other != node.uuid)
+        .filter_map(|other| state.nodes.get(other));
+    let (offline, mut online): (Vec<_>, Vec<_>) = others.partition(|other| other.offline);
+    if online.is_empty() && !has_copy {
+        return Err(wrong_state(
+            match some_names(offline.iter().map(|other| other.name.as_str())) {
+                Some(names) => format!("all nodes that have image {name} are offline: {names}"),
+                None => format!("no node has image {name} any more; remove it and add it again"),
+            },
+        ));
     }
-    online.sort_by_key(|it| it.group != node.group);
-    let from = online.iter().take(SOURCES_MAX).map(|it| (it.uuid, it.address.clone())).collect();
+    online.sort_by_key(|other| other.group != node.group);
+    let from =
+        online.iter().take(SOURCES_MAX).map(|other| (other.uuid, other.address.clone())).collect();
     let action =
         ImageAction::Fetch { content: image.content.clone(), from, instance: instance.uuid };
     let is_locked_out = cloud_init(guest::cluster(state)?, instance)?
-        .is_some_and(|it| it.ssh_keys.is_empty() && it.user_data.is_empty());
+        .is_some_and(|seed| seed.ssh_keys.is_empty() && seed.user_data.is_empty());
     let lines = [
         is_locked_out.then(|| {
             " - WARNING: Without --ssh-key or --user-data, nobody can log in to a cloud image"
                 .into()
         }),
-        (!is_there).then(|| format!("* copying image {name} to node {}...", node.name)),
+        (!has_copy).then(|| format!("* copying image {name} to node {}...", node.name)),
     ];
     let get = Act::call(node.uuid, NodeImage { image: image.uuid, action });
-    let says = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
-    let mut steps = vec![Step::new(format!("get image {name}"), get).says_if(says)];
-    if !is_there {
+    let message = crate::log_entry(&Vec::from_iter(lines.into_iter().flatten()));
+    let mut steps = vec![Step::new(format!("get image {name}"), get).says_if(message)];
+    if !has_copy {
         let copied = ConfigDelta::Image(ImageChange::Copied { image: image.uuid, node: node.uuid });
         steps.push(Step::new(format!("record the copy of image {name}"), Act::change(copied)));
     }
@@ -139,11 +149,11 @@ fn fetch(
 }
 
 pub(crate) fn find_image<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fault> {
-    let found = cluster.images.iter().find(|it| it.name.as_str() == name);
+    let found = cluster.images.iter().find(|image| image.name.as_str() == name);
     found.ok_or_else(|| {
-        let known = some_names(cluster.images.iter().map(|it| it.name.as_str()));
+        let known = some_names(cluster.images.iter().map(|image| image.name.as_str()));
         let hint =
-            known.map_or("`gnt-image add` adds one".into(), |all| format!("there are {all}"));
+            known.map_or("`gnt-image add` adds one".into(), |names| format!("there are {names}"));
         Fault::new(FaultCode::UnknownEntity, format!("image {name:?} does not exist; {hint}"))
     })
 }

@@ -27,8 +27,8 @@ pub(crate) fn free_ports<'a>(
     let n_ports = PORT_LAST - PORT_FIRST + 1;
     let bytes = guest::derived(facts, "network port", 0).into_bytes();
     let begin = u16::from_be_bytes([bytes[0], bytes[1]]) % n_ports;
-    let all = (0..n_ports).map(move |step| PORT_FIRST + (begin + step) % n_ports);
-    all.filter(|port| !state.network_ports.contains_key(port))
+    let ports = (0..n_ports).map(move |step| PORT_FIRST + (begin + step) % n_ports);
+    ports.filter(|port| !state.network_ports.contains_key(port))
 }
 
 /// Assigns a port and a new secret to each link without a port, and updates the addresses of all
@@ -38,10 +38,10 @@ pub(crate) fn wire(
     facts: &Facts,
     instance: &mut Instance,
 ) -> Result<(), Fault> {
-    let display = instance.network_port;
+    let console_port = instance.network_port;
     let spare =
-        (PORT_LAST + 1..=PORT_SPARE_LAST).filter(|it| !state.network_ports.contains_key(it));
-    let mut free = free_ports(state, facts).chain(spare).filter(|port| Some(*port) != display);
+        (PORT_LAST + 1..=PORT_SPARE_LAST).filter(|port| !state.network_ports.contains_key(port));
+    let mut free = free_ports(state, facts).chain(spare).filter(|port| Some(*port) != console_port);
     for disk in &mut instance.disks {
         let Some(link) = disk.location.link_mut().filter(|link| link.port == 0) else { continue };
         link.port = free.next().ok_or_else(|| {
@@ -64,9 +64,11 @@ pub(crate) fn reserve<'a>(
     disks: impl Iterator<Item = &'a Disk>,
     old: Option<&Instance>,
 ) -> Option<Step> {
-    let is_new = |port: &u16| old.is_none_or(|old| old.ports().all(|own| own != *port));
+    let is_new = |port: &u16| old.is_none_or(|old| old.ports().all(|used| used != *port));
     let ports: Vec<u16> = disks.flat_map(|disk| disk.location.ports()).filter(is_new).collect();
-    ports.first()?;
+    if ports.is_empty() {
+        return None;
+    }
     let reserve = ConfigDelta::PortsReserve { instance: instance.uuid, ports: ports.clone() };
     let release = ConfigDelta::PortsRelease { instance: instance.uuid, ports };
     Some(Step::new("reserve ports", Act::change(reserve)).undone_by(Act::change(release)))
@@ -74,7 +76,8 @@ pub(crate) fn reserve<'a>(
 
 /// The error for disks that do not fit into a node's storage pool.
 pub(crate) fn no_room(
-    (template, pool): (DiskTemplate, &str),
+    template: DiskTemplate,
+    pool: &str,
     node: &NodeName,
     needed: MiB,
     free: MiB,
@@ -93,7 +96,9 @@ pub(crate) struct Space(BTreeMap<(DiskTemplate, String), MiB>);
 impl Space {
     pub(crate) fn of<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Self {
         let mut space = BTreeMap::new();
-        for disk in disks.into_iter().filter(|it| it.template().rules().kind != DiskKind::Record) {
+        for disk in
+            disks.into_iter().filter(|disk| disk.template().rules().kind != DiskKind::Record)
+        {
             let volumes = disk.location.logical_volumes();
             let metadata = volumes.get(1).map(|(group, _)| (*group, drbd_metadata_for(disk.size)));
             for (pool, size) in [(disk.location.pool(), disk.size)].into_iter().chain(metadata) {
@@ -112,7 +117,7 @@ impl Space {
         for ((template, pool), needed) in &self.0 {
             let free = need(facts, node, &Question::storage_room(*template, pool))?;
             if free < needed {
-                return Err(no_room((*template, pool), &node.name, *needed, *free));
+                return Err(no_room(*template, pool, &node.name, *needed, *free));
             }
         }
         Ok(())

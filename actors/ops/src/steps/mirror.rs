@@ -69,8 +69,9 @@ impl Replicas {
 
     /// Splits the replicas into those with these disk indexes and the rest.
     pub(crate) fn split(self, indexes: &[u32]) -> [Self; 2] {
-        let (some, others) = self.volumes.into_iter().partition(|it| indexes.contains(&it.index));
-        [some, others].map(|volumes| Self { node: self.node, volumes })
+        let (selected, others) =
+            self.volumes.into_iter().partition(|volume| indexes.contains(&volume.index));
+        [selected, others].map(|volumes| Self { node: self.node, volumes })
     }
 
     pub(crate) fn indexes(&self) -> Vec<u32> {
@@ -124,8 +125,9 @@ impl Replicas {
         let mut steps = Vec::new();
         for disk in self.iter() {
             let is_report = |record: &&StepRecord| {
-                let is_its = record.call::<DiskAwaitSync>().is_some_and(|it| it.disk == *disk);
-                is_its && record.answer::<DiskAwaitSync>().is_some()
+                let is_same_disk =
+                    record.call::<DiskAwaitSync>().is_some_and(|call| call.disk == *disk);
+                is_same_disk && record.answer::<DiskAwaitSync>().is_some()
             };
             for _ in 0..=done.iter().filter(is_report).count() {
                 let report_after = Some(match steps.len() {
@@ -187,10 +189,13 @@ impl Replicas {
     pub(crate) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
         let writes_alone = |peer: &Volume| {
             let state = facts.answer(peers.node, &Question::mirror(peer.clone()));
-            let in_use = state.filter(|it| it.in_sync && it.role == Some(MirrorRole::Primary));
+            let in_use =
+                state.filter(|state| state.in_sync && state.role == Some(MirrorRole::Primary));
             in_use.is_some_and(|state| state.trouble.is_some())
         };
-        self.volumes.retain(|own| peers.iter().any(|it| it.uuid == own.uuid && writes_alone(it)));
+        self.volumes.retain(|volume| {
+            peers.iter().any(|peer| peer.uuid == volume.uuid && writes_alone(peer))
+        });
         self
     }
 

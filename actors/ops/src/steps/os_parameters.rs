@@ -27,16 +27,17 @@ pub(crate) fn cloud_init(
     let parameters = if image_of(&instance.os).is_some() {
         cluster.settings.os.filled(&instance.os, &instance.osparams)
     } else {
-        let mut own = instance.osparams.clone();
-        let is_plain_image = instance.os.is_empty() && own.contains_key(OS_IMAGE);
-        own.retain(|name, _| PARAMETERS.contains(&name.as_str()));
-        if !is_plain_image || own.is_empty() {
+        let mut instance_params = instance.osparams.clone();
+        let is_plain_image = instance.os.is_empty() && instance_params.contains_key(OS_IMAGE);
+        instance_params.retain(|name, _| PARAMETERS.contains(&name.as_str()));
+        if !is_plain_image || instance_params.is_empty() {
             return Ok(None);
         }
-        own
+        instance_params
     };
-    let read = CloudInit::from_parameters(&parameters).map_err(|it| wrong_input(it.to_string()))?;
-    Ok(read.map(Box::new))
+    let seed =
+        CloudInit::from_parameters(&parameters).map_err(|error| wrong_input(error.to_string()))?;
+    Ok(seed.map(Box::new))
 }
 
 pub(crate) fn not_hidden(name: &str) -> Fault {
@@ -49,7 +50,10 @@ pub(crate) fn not_hidden(name: &str) -> Fault {
 /// parameter of the instance also overrides a private default.
 pub(crate) fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
     let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
-    let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
+    let defaults = levels
+        .into_iter()
+        .flatten()
+        .fold(PrivateParams::default(), |merged, level| merged.with(level));
     defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
 }
 

@@ -19,8 +19,12 @@ use crate::{some_names, wrong_input};
 type Plain = BTreeMap<String, String>;
 
 /// The effective hypervisor parameters of a new instance with these overrides.
-pub(crate) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
-    own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
+pub(crate) fn hvparams(
+    op: &InstanceCreate,
+    overrides: &HvOverrides,
+    cluster: &Cluster,
+) -> HvParams {
+    overrides.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
 }
 
 /// Checks that the hypervisor supports the access mode of each disk.
@@ -45,26 +49,27 @@ pub(crate) enum HvParamError {
 
 /// Sets one hypervisor parameter. The value `default` removes the override.
 pub(crate) fn change_hvparam(
-    own: &mut HvOverrides,
+    overrides: &mut HvOverrides,
     name: &str,
     value: &str,
 ) -> Result<(), HvParamError> {
     if CLUSTER_ONLY.contains(&name) {
         return Err(HvParamError::ClusterOnly { name: name.to_owned() });
     }
-    let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+    let set =
+        if value == PARAMETER_DEFAULT { overrides.unset(name) } else { overrides.set(name, value) };
     set.map_err(HvParamError::Invalid)
 }
 
 /// Applies changes to one parameter set. `overrides` is `None` for a template without parameters.
 fn change(
     field: &str,
-    own: Option<&mut dyn InheritedOverrides>,
+    overrides: Option<&mut dyn InheritedOverrides>,
     changes: &Plain,
 ) -> Result<(), Fault> {
-    let specs = own.as_ref().map_or(&[][..], |own| own.specs());
-    let changed = match (own, changes.keys().next()) {
-        (Some(own), _) => own.apply(changes),
+    let specs = overrides.as_ref().map_or(&[][..], |overrides| overrides.specs());
+    let changed = match (overrides, changes.keys().next()) {
+        (Some(overrides), _) => overrides.apply(changes),
         (None, Some(name)) => Err(InheritedError::Unknown { name: name.clone() }),
         (None, None) => Ok(()),
     };
@@ -78,55 +83,63 @@ fn change(
     })
 }
 
-pub(crate) fn change_ndparams(own: &mut NodeOverrides, given: Option<&Plain>) -> Result<(), Fault> {
-    given.map_or(Ok(()), |given| change("ndparams", Some(own), given))
+pub(crate) fn change_ndparams(
+    overrides: &mut NodeOverrides,
+    changes: Option<&Plain>,
+) -> Result<(), Fault> {
+    let Some(changes) = changes else { return Ok(()) };
+    change("ndparams", Some(overrides), changes)
 }
 
 pub(crate) fn change_diskparams(
-    own: &mut DiskOverrides,
-    given: Option<&BTreeMap<String, Plain>>,
+    overrides: &mut DiskOverrides,
+    changes: Option<&BTreeMap<String, Plain>>,
 ) -> Result<(), Fault> {
-    for (template, given) in given.into_iter().flatten() {
+    for (template, changes) in changes.into_iter().flatten() {
         if disk_parameters_of(template).is_none() {
-            let all = some_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
-            let text = format!("diskparams: unknown disk template {template:?}; there are {all}");
+            let known =
+                some_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
+            let text = format!("diskparams: unknown disk template {template:?}; there are {known}");
             return Err(wrong_input(text));
         }
-        change(&format!("diskparams of {template}"), own.get_mut(template), given)?;
+        change(&format!("diskparams of {template}"), overrides.get_mut(template), changes)?;
     }
     Ok(())
 }
 
 /// Returns `old` with the values of `change` added or replaced.
 pub(crate) fn merged_states(old: &States, change: &States) -> States {
-    let mut all = old.clone();
-    for (of, numbers) in change {
-        let known = all.entry(of.clone()).or_default();
+    let mut merged = old.clone();
+    for (key, numbers) in change {
+        let known = merged.entry(key.clone()).or_default();
         known.extend(numbers.iter().map(|(name, number)| (name.clone(), *number)));
     }
-    all
+    merged
 }
 
 /// Applies changes to the hypervisor state and the disk state, and validates the result.
 pub(crate) fn change_states(
-    (hv_state, disk_state): (&mut States, &mut States),
-    given: (Option<&States>, Option<&States>),
+    hv_state: &mut States,
+    disk_state: &mut States,
+    hv_changes: Option<&States>,
+    disk_changes: Option<&States>,
 ) -> Result<(), Fault> {
-    for (own, given) in [(&mut *hv_state, given.0), (&mut *disk_state, given.1)] {
-        if let Some(given) = given {
-            *own = merged_states(own, given);
-        }
+    if let Some(changes) = hv_changes {
+        *hv_state = merged_states(hv_state, changes);
+    }
+    if let Some(changes) = disk_changes {
+        *disk_state = merged_states(disk_state, changes);
     }
     check_states(hv_state, disk_state).map_err(wrong_input)
 }
 
 /// A policy can only allow templates that are enabled.
 pub(crate) fn check_templates(cluster: &Cluster, allowed: &[DiskTemplate]) -> Result<(), Fault> {
-    let off = allowed.iter().filter(|it| !cluster.enabled_disk_templates.contains(it));
-    some_names(off).map_or(Ok(()), |off| {
-        Err(wrong_input(format!(
-            "The following disk templates are allowed by the ipolicy, but not enabled on the \
-             cluster: {off}"
-        )))
-    })
+    let disabled =
+        allowed.iter().filter(|template| !cluster.enabled_disk_templates.contains(template));
+    let Some(disabled) = some_names(disabled) else { return Ok(()) };
+    Err(wrong_input(format!(
+        "The following disk templates are allowed by the ipolicy, but not enabled on the cluster: \
+         {disabled}"
+    )))
 }

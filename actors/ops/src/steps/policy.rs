@@ -27,7 +27,8 @@ fn group_name(defaults: Defaults<'_>) -> &str {
 /// other ways. With `ignored`, a violation is returned as a warning.
 pub(crate) fn check_change(
     defaults: Defaults<'_>,
-    (old, new): (&Instance, &Instance),
+    old: &Instance,
+    new: &Instance,
     ignored: bool,
 ) -> Result<Option<String>, Fault> {
     let policy = defaults.policy();
@@ -58,15 +59,15 @@ pub(crate) fn check_networks(
     instance: &Instance,
 ) -> Result<(), Fault> {
     let mut networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
-    networks.find(|network| defaults.connection(network.uuid).is_none()).map_or(Ok(()), |network| {
-        Err(wrong_state(format!(
-            "instance {} uses network {}, which is not connected to node group {}; connect it \
-             with `gnt-network connect`",
-            instance.name,
-            network.name,
-            group_name(defaults)
-        )))
-    })
+    let unconnected = networks.find(|network| defaults.connection(network.uuid).is_none());
+    let Some(network) = unconnected else { return Ok(()) };
+    Err(wrong_state(format!(
+        "instance {} uses network {}, which is not connected to node group {}; connect it with \
+         `gnt-network connect`",
+        instance.name,
+        network.name,
+        group_name(defaults)
+    )))
 }
 
 /// A warning that names the instances that only the new policy forbids. They are not changed.
@@ -74,9 +75,10 @@ pub(crate) fn newly_violating<'a>(
     instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
     cluster: &Cluster,
 ) -> Option<String> {
-    let breaks = |policy, instance| !violations(policy, cluster, instance).is_empty();
-    let found =
-        instances.filter(|(it, old, new)| old != new && breaks(new, it) && !breaks(old, it));
+    let violates = |policy, instance| !violations(policy, cluster, instance).is_empty();
+    let found = instances.filter(|(instance, old, new)| {
+        old != new && violates(new, instance) && !violates(old, instance)
+    });
     let names = some_names(found.map(|(instance, ..)| &instance.name))?;
     Some(format!(
         " - WARNING: After the ipolicy change the following instances violate them: {names}"
@@ -88,7 +90,8 @@ pub(crate) fn newly_violating<'a>(
 /// With `ignored`, a policy violation is returned as a warning.
 pub(crate) fn check_new_group(
     state: &ClusterState,
-    (source, target): (&Node, &Node),
+    source: &Node,
+    target: &Node,
     instance: &Instance,
     ignored: bool,
 ) -> Result<Option<String>, Fault> {
@@ -126,7 +129,7 @@ pub(crate) fn violations(
         disk_sizes: instance
             .disks
             .iter()
-            .filter(|it| !it.is_firmware())
+            .filter(|disk| !disk.is_firmware())
             .map(|disk| disk.size.0)
             .collect(),
         template: instance.disk_template,
@@ -148,27 +151,28 @@ mod tests {
 
     // covers: P2 P6 P7
     #[test]
-    fn what_the_policy_does_not_allow_is_refused_unless_it_is_to_be_ignored() {
-        let mut rig = Rig::new();
-        let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+    fn policy_violation_is_rejected_unless_ignored() {
+        let mut fixture = Rig::new();
+        let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
         cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
         let text = "Instance allocation to group default violates policy: Disk template file is \
                     not allowed (allowed templates: diskless), nic-count value 0 is not in range \
                     [1, 8], disk-size/1 value 512 is not in range [1024, 1048576]"
             .to_owned();
-        assert_eq!(rig.refusal(create()), (FaultCode::PolicyViolation, text));
-        rig.run(InstanceCreate { ignore_ipolicy: true, ..create() });
+        assert_eq!(fixture.refusal(create()), (FaultCode::PolicyViolation, text));
+        fixture.run(InstanceCreate { ignore_ipolicy: true, ..create() });
     }
 
     // covers: D103
     #[test]
     fn the_spindles_of_all_disks_count_instead_of_the_estimate() {
-        let mut rig = Rig::new();
-        rig.run(create());
-        let mut instance = Instance::clone(rig.state.instances.values().next().expect("created"));
-        let cluster = rig.state.cluster.as_ref().expect("there is one");
+        let mut fixture = Rig::new();
+        fixture.run(create());
+        let mut instance =
+            Instance::clone(fixture.state.instances.values().next().expect("created"));
+        let cluster = fixture.state.cluster.as_ref().expect("there is one");
         let policy = InstancePolicy::new(vec![instance.disk_template]);
-        let mut found_with = |spindles| {
+        let mut violations_with = |spindles| {
             for disk in &mut instance.disks {
                 let group = "vg".into();
                 let name = "lv".into();
@@ -176,25 +180,28 @@ mod tests {
             }
             violations(&policy, cluster, &instance).join(", ")
         };
-        assert!(!found_with(None).contains("spindle") && !found_with(Some(6)).contains("spindle"));
-        assert!(found_with(Some(7)).contains("spindle-use value 14 is not in range [1, 12]"));
+        assert!(
+            !violations_with(None).contains("spindle")
+                && !violations_with(Some(6)).contains("spindle")
+        );
+        assert!(violations_with(Some(7)).contains("spindle-use value 14 is not in range [1, 12]"));
     }
 
     // covers: P7 S87
     #[test]
-    fn a_policy_keeps_instances_from_coming_into_a_group_and_not_from_moving_inside() {
-        let mut rig = with_mirrored();
-        rig.change_cluster(|cluster| {
+    fn policy_applies_to_moves_between_groups_but_not_within_a_group() {
+        let mut fixture = with_mirrored();
+        fixture.change_cluster(|cluster| {
             cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
         });
         for op in [OpCode::from(failover()), migrate().into()] {
-            assert!(rig.check(&op).is_ok(), "{op:?}");
+            assert!(fixture.check(&op).is_ok(), "{op:?}");
         }
-        rig.change_node(3, |node| node.group = GroupUuid(Uuid::from_u128(7)));
+        fixture.change_node(3, |node| node.group = GroupUuid(Uuid::from_u128(7)));
         for op in [OpCode::from(failover()), migrate().into()] {
-            let text = rig.refusal(op).1;
+            let text = fixture.refusal(op).1;
             assert!(text.starts_with("Instance does not meet target node group's"), "{text}");
         }
-        rig.run(InstanceFailover { ignore_ipolicy: true, ..failover() });
+        fixture.run(InstanceFailover { ignore_ipolicy: true, ..failover() });
     }
 }

@@ -69,11 +69,11 @@ pub(crate) fn find<'a, M: Moves>(
     Ok((instance, target(state, instance, op.target_node(), M::WORDS)?))
 }
 
-fn nothing_to_choose(template: DiskTemplate, words: Words) -> Fault {
+fn nothing_to_choose(template: DiskTemplate, wording: Words) -> Fault {
     let text = format!(
         "Instances with disk types {template} cannot be {} to arbitrary nodes (neither an \
          iallocator nor a target node can be passed)",
-        words.done
+        wording.done
     );
     Fault::new(FaultCode::WrongInput, text)
 }
@@ -83,29 +83,29 @@ fn nothing_to_choose(template: DiskTemplate, words: Words) -> Fault {
 fn target<'a>(
     state: &'a ClusterState,
     instance: &Instance,
-    asked: Option<&NodeName>,
-    words: Words,
+    requested: Option<&NodeName>,
+    wording: Words,
 ) -> Result<&'a Arc<Node>, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
     let template = instance.disk_template;
     let find = |name| state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()));
-    let asked = asked.map(find).transpose()?;
+    let requested = requested.map(find).transpose()?;
     if template.is_mirrored() {
-        let other = instance.secondary.and_then(|node| state.nodes.get(&node));
-        let Some(other) = other else {
+        let secondary = instance.secondary.and_then(|node| state.nodes.get(&node));
+        let Some(secondary) = secondary else {
             let text = format!("No secondary node but using {template} disk types");
             return refuse(FaultCode::InternalError, text);
         };
-        if asked.is_some_and(|asked| asked.uuid != other.uuid) {
-            return Err(nothing_to_choose(template, words));
+        if requested.is_some_and(|requested| requested.uuid != secondary.uuid) {
+            return Err(nothing_to_choose(template, wording));
         }
-        return Ok(other);
+        return Ok(secondary);
     }
     if !template.is_everywhere() {
-        let text = format!("Instance's disk layout '{template}' does not allow {}", words.what);
+        let text = format!("Instance's disk layout '{template}' does not allow {}", wording.what);
         return refuse(FaultCode::WrongState, text);
     }
-    match asked {
+    match requested {
         None => refuse(FaultCode::WrongInput, "no node given: name the new one with -n".into()),
         Some(node) if node.uuid == instance.primary => {
             let text =
@@ -186,14 +186,14 @@ pub struct Failover {
     /// The first lines for the job log.
     pub(crate) notes: Vec<String>,
     /// Whether an allocator selected the target, in which case all nodes are locked.
-    chosen: bool,
+    is_target_selected: bool,
 }
 
 impl Failover {
     /// Records that an allocator selected the target. `message` becomes the first log line.
-    pub(crate) fn chosen(mut self, says: String) -> Self {
-        self.notes.insert(0, says);
-        self.chosen = true;
+    pub(crate) fn chosen(mut self, message: String) -> Self {
+        self.notes.insert(0, message);
+        self.is_target_selected = true;
         self
     }
 
@@ -229,7 +229,8 @@ pub(crate) fn facts(
     queries.extend(Replicas::of(instance, target.uuid).queries());
     queries.push((source.uuid, guest::guest_query(instance)));
     queries.extend(Replicas::of(instance, source.uuid).queries());
-    queries.extend(guest::elsewhere_queries(state, instance).filter(|(n, _)| *n != target.uuid));
+    queries
+        .extend(guest::elsewhere_queries(state, instance).filter(|(node, _)| *node != target.uuid));
     Ok(queries)
 }
 
@@ -245,7 +246,7 @@ pub(crate) fn check(
     mirror::check_usable(target)?;
     guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut notes = Vec::new();
-    notes.extend(check_new_group(state, (source, target), instance, ignored.policy)?);
+    notes.extend(check_new_group(state, source, target, instance, ignored.policy)?);
     let mut spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
         spec.balloon = guest::can_run(state, facts, target, &spec, memory::least(state, instance))?;
@@ -253,14 +254,14 @@ pub(crate) fn check(
         notes.push(NO_MEMORY.to_owned());
     }
     let source_answers = source_answers(facts, instance, source)?;
-    let here = Replicas::of(instance, source.uuid);
-    let asleep = source_answers.then(|| here.clone().inactive(facts));
+    let on_source = Replicas::of(instance, source.uuid);
+    let asleep = source_answers.then(|| on_source.clone().inactive(facts));
     let consent = ignored.consistency;
     let forced = consent == Consent::Forced;
     let lost = match &asleep {
-        None => here.indexes(),
+        None => on_source.indexes(),
         // The other replica will never catch up with storage that has failed.
-        Some(_) if forced => here.failed(facts).indexes(),
+        Some(_) if forced => on_source.failed(facts).indexes(),
         Some(asleep) => lost_while_inactive(facts, instance, asleep, target)?,
     };
     for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
@@ -284,7 +285,7 @@ pub(crate) fn check(
     let source = source.as_ref().clone();
     let target = target.clone();
     let instance = instance.clone();
-    let chosen = false;
+    let is_target_selected = false;
     Ok(Failover {
         instance,
         source,
@@ -300,7 +301,7 @@ pub(crate) fn check(
         lost,
         growths,
         notes,
-        chosen,
+        is_target_selected,
     })
 }
 
@@ -316,8 +317,8 @@ fn lost_while_inactive(
     target: &Node,
 ) -> Result<Vec<u32>, Fault> {
     let lost = inactive.clone().failed(facts).indexes();
-    let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
-    heirs.check_can_succeed(facts, instance)?;
+    let [replacements, _] = Replicas::of(instance, target.uuid).split(&lost);
+    replacements.check_can_succeed(facts, instance)?;
     Ok(lost)
 }
 
@@ -405,14 +406,21 @@ impl Script {
     }
 
     pub(crate) fn add_all(&mut self, steps: impl IntoIterator<Item = Step>) {
-        steps.into_iter().for_each(|step| self.add(step));
+        for step in steps {
+            self.add(step);
+        }
     }
 
     /// Returns the steps. If an allocator selected the target, the first step releases the locks on
     /// the other nodes.
-    pub(crate) fn steps_of(mut self, instance: &Instance, to: &Node, chosen: bool) -> Vec<Step> {
-        if let Some(first) = self.steps.first_mut().filter(|_| chosen) {
-            let nodes = instance.nodes().chain([to.uuid]);
+    pub(crate) fn steps_of(
+        mut self,
+        instance: &Instance,
+        target: &Node,
+        is_selected: bool,
+    ) -> Vec<Step> {
+        if let Some(first) = self.steps.first_mut().filter(|_| is_selected) {
+            let nodes = instance.nodes().chain([target.uuid]);
             first.keeps = Some(locks_of_chosen(&instance.name, nodes));
         }
         self.steps
@@ -432,52 +440,52 @@ fn offline_warning(instance: &Instance, source: &Node) -> String {
 pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
-    let mut script = Script::saying(plan.notes.clone());
-    script.add_all(plan.leftovers.iter().cloned());
-    let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
-    let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
+    let mut builder = Script::saying(plan.notes.clone());
+    builder.add_all(plan.leftovers.iter().cloned());
+    let [_, on_source] = Replicas::of(instance, source.uuid).split(&plan.lost);
+    let [replacements, on_target] = Replicas::of(instance, target.uuid).split(&plan.lost);
     // Also checked for a stopped instance, because the source node may be gone at its next start.
-    script.say(if is_up || instance.secondary.is_some() {
+    builder.say(if is_up || instance.secondary.is_some() {
         "* checking disk consistency between source and target"
     } else {
         "* not checking disk consistency as instance is not running"
     });
-    for asleep in plan.asleep.iter().cloned() {
-        let [_, intact] = asleep.split(&plan.lost);
-        script.add_all(intact.follow());
+    for inactive in plan.asleep.iter().cloned() {
+        let [_, intact] = inactive.split(&plan.lost);
+        builder.add_all(intact.follow());
     }
-    script.add_all(there.follow());
-    script.add_all(there.await_sync());
+    builder.add_all(on_target.follow());
+    builder.add_all(on_target.await_sync());
     if !plan.forced {
         // An inactive replica only reports whether it is consistent after it has been activated.
-        let unchecked = if *source_answers { &heirs } else { &plan.inactive };
-        script.add_all(unchecked.change(&ReplicaChange::Verify));
+        let unchecked = if *source_answers { &replacements } else { &plan.inactive };
+        builder.add_all(unchecked.change(&ReplicaChange::Verify));
     }
     // The primary node notices a failed link first, and then the guest should keep running.
-    script.add_all(here.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
-    script.say("* shutting down instance on source node");
+    builder.add_all(on_source.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
+    builder.say("* shutting down instance on source node");
     if *source_answers {
-        script.add(guest::stop_step(instance, shutdown_timeout, false));
+        builder.add(guest::stop_step(instance, shutdown_timeout, false));
     } else {
-        script.say(offline_warning(instance, source));
+        builder.say(offline_warning(instance, source));
     }
     // The stop succeeds once the guest has exited, even if a disk stayed open.
-    script.add_all(here.follow());
+    builder.add_all(on_source.follow());
     // The link may have failed while the guest wrote its last blocks.
-    script.add_all(there.await_sync().into_iter().filter(|_| is_up));
-    script.add_all(here.change(&ReplicaChange::Confirm));
-    script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
-    script.add_all(plan.fences.iter().cloned());
+    builder.add_all(on_target.await_sync().into_iter().filter(|_| is_up));
+    builder.add_all(on_source.change(&ReplicaChange::Confirm));
+    builder.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    builder.add_all(plan.fences.iter().cloned());
     if *source_answers {
-        script.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
+        builder.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
     }
     // This must precede the configuration change, after which no command could repeat it.
     if plan.forced {
-        script.add_all(heirs.force());
+        builder.add_all(replacements.force());
     }
-    script.say("* deactivating the instance's disks on source node");
-    let mut handovers = there.take_over(Handover::InSync);
-    handovers.extend(heirs.take_over(if plan.forced {
+    builder.say("* deactivating the instance's disks on source node");
+    let mut handovers = on_target.take_over(Handover::InSync);
+    handovers.extend(replacements.take_over(if plan.forced {
         Handover::Forced
     } else {
         Handover::WithoutPeer
@@ -487,15 +495,15 @@ pub(crate) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     if let Act::Config(deltas) = &mut assign.act {
         deltas.extend(handovers);
     }
-    script.add(assign);
-    script.add_all(plan.growths.steps(done));
+    builder.add(assign);
+    builder.add_all(plan.growths.steps(done));
     if is_up {
         let node = &target.name;
-        script.say(format!("* activating the instance's disks on target node {node}"));
-        script.say(format!("* starting the instance on the target node {node}"));
-        script.add(guest::start_step(spec, target, false));
+        builder.say(format!("* activating the instance's disks on target node {node}"));
+        builder.say(format!("* starting the instance on the target node {node}"));
+        builder.add(guest::start_step(spec, target, false));
     }
-    script.steps_of(instance, target, plan.chosen)
+    builder.steps_of(instance, target, plan.is_target_selected)
 }
 
 /// The step that makes `target` the primary node in `epoch`, and swaps the roles of the replicas.

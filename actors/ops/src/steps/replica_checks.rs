@@ -54,22 +54,22 @@ pub(crate) fn check_usable_alone(
     consent: Consent,
 ) -> Result<Option<String>, Fault> {
     let Some(set) = state.replicas.get(&disk.uuid) else { return Ok(None) };
-    let found = need(facts, node, &Question::mirror(instance.volume(disk, node.uuid)))?;
+    let replica = need(facts, node, &Question::mirror(instance.volume(disk, node.uuid)))?;
     let peer = state.name_of_node(set.peer_of(node.uuid).unwrap_or(set.writer));
     let index = disk.index;
-    if found.is_inconsistent || found.trouble == Some(ReplicaTrouble::StorageFailed) {
-        let why = if found.is_inconsistent {
+    if replica.is_inconsistent || replica.trouble == Some(ReplicaTrouble::StorageFailed) {
+        let reason = if replica.is_inconsistent {
             "was never copied completely"
         } else {
             "has lost its storage"
         };
         return Err(wrong_state(format!(
-            "Disk {index} on node {} {why}, so no option can make it usable; bring node {peer} \
+            "Disk {index} on node {} {reason}, so no option can make it usable; bring node {peer} \
              back, or see \"Old copies\" in docs/drbd.md",
             node.name
         )));
     }
-    let is_outdated = found.role.is_some() && !found.in_sync;
+    let is_outdated = replica.role.is_some() && !replica.in_sync;
     let doubt = format!(
         "Gantry cannot tell whether node {peer} wrote to disk {index} after it was last heard"
     );
@@ -78,8 +78,8 @@ pub(crate) fn check_usable_alone(
             format!("Disk {index} loses data: {}", state.describe_stale(stale))
         }
         (Some(stale), _) => {
-            let why = state.replica_fault(set, Rejection::Stale(stale)).message;
-            return Err(wrong_state(format!("Disk {index} is degraded on target node: {why}")));
+            let reason = state.replica_fault(set, Rejection::Stale(stale)).message;
+            return Err(wrong_state(format!("Disk {index} is degraded on target node: {reason}")));
         }
         (None, Consent::Forced) if is_outdated => {
             format!("Disk {index} loses the writes that only node {peer} has")
@@ -107,7 +107,7 @@ pub(crate) fn check_usable_alone(
 /// Whether a replica of the disk is `StandAlone`, which indicates a split brain.
 pub(crate) fn is_split(facts: &Facts, instance: &Instance, disk: &Disk) -> bool {
     let mut states = instance.nodes().filter_map(|node| state_on(facts, instance, disk, node));
-    states.any(|found| found.trouble == Some(ReplicaTrouble::StandAlone))
+    states.any(|replica| replica.trouble == Some(ReplicaTrouble::StandAlone))
 }
 
 /// Checks that deleting the replica on `node` destroys no write that only it has.
@@ -118,9 +118,9 @@ pub(crate) fn check_expendable(
     disk: &Disk,
     node: NodeUuid,
 ) -> Result<(), Fault> {
-    let found = state_on(facts, instance, disk, node);
-    let has_no_data = found.is_some_and(|found| {
-        found.is_inconsistent || found.trouble == Some(ReplicaTrouble::StorageFailed)
+    let replica = state_on(facts, instance, disk, node);
+    let has_no_data = replica.is_some_and(|replica| {
+        replica.is_inconsistent || replica.trouble == Some(ReplicaTrouble::StorageFailed)
     });
     let is_recorded =
         state.replicas.get(&disk.uuid).and_then(|set| set.own_writes_on(node)).is_some();

@@ -25,8 +25,8 @@ pub(crate) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a I
 
 /// The possible target nodes.
 pub(crate) fn targets(state: &ClusterState, instance: &Instance) -> Vec<NodeUuid> {
-    let all = takers(state).into_iter().map(|node| node.uuid);
-    all.filter(|node| *node != instance.primary).collect()
+    let allocable = takers(state).into_iter().map(|node| node.uuid);
+    allocable.filter(|node| *node != instance.primary).collect()
 }
 
 /// The opcode's queries for every possible target, and the queries that the allocator needs.
@@ -57,31 +57,38 @@ pub(crate) fn choice<'a, M: Moves>(
     facts: &'a Facts,
 ) -> Result<Choice<'a>, Fault> {
     let cluster = guest::cluster(state)?;
-    let mut fit = Vec::new();
-    let mut refusals = Vec::new();
+    let mut candidates = Vec::new();
+    let mut errors = Vec::new();
     for node in targets(state, instance).iter().filter_map(|node| state.nodes.get(node)) {
         match op.to(node.name.clone()).check(state, facts) {
-            Ok(_) => fit.push(node.name.to_string()),
-            Err(fault) => refusals.push((&node.name, fault)),
+            Ok(_) => candidates.push(node.name.to_string()),
+            Err(fault) => errors.push((&node.name, fault)),
         }
     }
-    if fit.is_empty() {
-        if let [(_, first), others @ ..] = refusals.as_slice()
+    if candidates.is_empty() {
+        if let [(_, first), others @ ..] = errors.as_slice()
             && others.iter().all(|(_, fault)| fault == first)
         {
             // The error is the same for all nodes, so it does not depend on the target.
             return Err(first.clone());
         }
         let reason = |(name, fault): &(&NodeName, Fault)| format!("{name}: {}", fault.one_line());
-        let reasons = match refusals.as_slice() {
+        let reasons = match errors.as_slice() {
             [] => "all others are offline, drained or cannot run instances".to_owned(),
-            refusals => refusals.iter().map(reason).collect::<Vec<_>>().join("; "),
+            errors => errors.iter().map(reason).collect::<Vec<_>>().join("; "),
         };
         let text = format!("no other node can take instance {}: {reasons}", instance.name);
         return Err(Fault::new(FaultCode::InsufficientResources, text));
     }
     let allocator = allocator(op.iallocator(), cluster);
-    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
+    Ok(Choice {
+        allocator,
+        state,
+        cluster,
+        facts,
+        wanted: Wanted::Other(instance),
+        fit: candidates,
+    })
 }
 
 /// The query that runs the allocator, if it is external.
@@ -101,11 +108,11 @@ pub(crate) fn chosen<M: Moves>(
     instance: &Instance,
     facts: &Facts,
 ) -> Result<(M, String), Fault> {
-    let choice = choice(op, state, instance, facts)?;
-    let nodes = choice.choose()?;
-    let says = choice.says(&instance.name, &nodes);
+    let request = choice(op, state, instance, facts)?;
+    let nodes = request.choose()?;
+    let message = request.says(&instance.name, &nodes);
     match nodes.into_iter().next() {
-        Some(node) => Ok((op.to(node), says)),
+        Some(node) => Ok((op.to(node), message)),
         None => Err(Fault::new(FaultCode::InternalError, "the allocator has chosen no node")),
     }
 }

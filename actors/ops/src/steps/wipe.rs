@@ -59,11 +59,11 @@ pub(crate) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step>
 
 /// The offset and size of each chunk.
 pub(crate) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
-    let all = end.0.saturating_sub(start.0);
-    let part = (all / PARTS).clamp(1, PART_MAX.0).max(all.div_ceil(PARTS_MAX));
-    (0..all.div_ceil(part)).map(move |idx| {
-        let done = idx * part;
-        (MiB(start.0 + done), MiB(part.min(all - done)))
+    let total = end.0.saturating_sub(start.0);
+    let chunk = (total / PARTS).clamp(1, PART_MAX.0).max(total.div_ceil(PARTS_MAX));
+    (0..total.div_ceil(chunk)).map(move |idx| {
+        let done = idx * chunk;
+        (MiB(start.0 + done), MiB(chunk.min(total - done)))
     })
 }
 
@@ -79,17 +79,17 @@ mod tests {
 
     // covers: D59
     #[test]
-    fn the_parts_of_a_disk_are_all_of_it_and_not_too_many() {
+    fn chunks_cover_the_whole_disk_and_are_limited_in_number() {
         for size in [1, 5, 10, 64, 1024, 1029, 10_240, 65_536, 64 * 1024 * 1024] {
             let mut end = 0;
-            let mut n_parts = 0;
-            for (offset, part) in parts(MiB(0), MiB(size)) {
+            let mut n_chunks = 0;
+            for (offset, chunk) in parts(MiB(0), MiB(size)) {
                 assert_eq!(offset.0, end, "{size}");
-                end += part.0;
-                n_parts += 1;
+                end += chunk.0;
+                n_chunks += 1;
             }
             assert_eq!(end, size);
-            assert!(n_parts <= PARTS_MAX, "{size}: {n_parts}");
+            assert!(n_chunks <= PARTS_MAX, "{size}: {n_chunks}");
         }
         assert_eq!(parts(MiB(0), MiB(1024)).next(), Some((MiB(0), MiB(102))));
         assert_eq!(parts(MiB(0), MiB(65_536)).next(), Some((MiB(0), MiB(1311))));
@@ -98,24 +98,25 @@ mod tests {
 
     // covers: D59 P53
     #[test]
-    fn disks_are_wiped_before_anything_is_written_to_them_where_the_cluster_says_so() {
-        let mut rig = Rig::new();
-        let plan = rig.check(&create().into()).expect("not refused");
+    fn prealloc_wipe_disks_wipes_before_anything_is_written() {
+        let mut fixture = Rig::new();
+        let plan = fixture.check(&create().into()).expect("not refused");
         let names = |plan: &_| -> Vec<String> {
             all_steps(&create().into(), plan).into_iter().map(|step| step.name).collect()
         };
         assert!(!names(&plan).iter().any(|name| name.starts_with("wipe")));
-        let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+        let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
         cluster.settings.prealloc_wipe_disks = true;
-        let plan = rig.check(&create().into()).expect("not refused");
+        let plan = fixture.check(&create().into()).expect("not refused");
         let names = names(&plan);
-        let at = |wanted: &str| names.iter().position(|name| name == wanted).expect(wanted);
-        assert!(at("create disk 1") < at("wipe disk 0 from offset 0 MiB"), "{names:?}");
+        let position =
+            |step_name: &str| names.iter().position(|name| name == step_name).expect(step_name);
+        assert!(position("create disk 1") < position("wipe disk 0 from offset 0 MiB"), "{names:?}");
         assert!(
-            at("wipe disk 1 from offset 510 MiB") < at("copy an image onto disk 0"),
+            position("wipe disk 1 from offset 510 MiB") < position("copy an image onto disk 0"),
             "{names:?}"
         );
-        rig.run(create());
-        assert_eq!(rig.nodes.wiped.len(), 22, "eleven parts of each: what is left over is one");
+        fixture.run(create());
+        assert_eq!(fixture.nodes.wiped.len(), 22, "eleven parts of each: what is left over is one");
     }
 }

@@ -29,42 +29,48 @@ type Answers<'a> = [(&'a Node, &'a Vec<ProviderReport>)];
 
 /// Computes one field for one provider. A node uses the first provider directory with that name.
 fn cell(state: &ClusterState, answers: &Answers<'_>, name: &str, field: &str) -> Value {
-    let first = |all: &'_ [ProviderReport]| all.iter().find(|it| it.name == name).cloned();
-    let usable = |all| first(all).filter(|it| it.problem.is_none());
+    let first = |providers: &'_ [ProviderReport]| {
+        providers.iter().find(|provider| provider.name == name).cloned()
+    };
+    let usable = |providers| first(providers).filter(|provider| provider.problem.is_none());
     match field {
         "name" => json!(name),
         "node_status" => {
-            let entry = |it: &ProviderReport| {
+            let entry = |provider: &ProviderReport| {
                 json!([
-                    it.path,
-                    it.problem.is_none(),
-                    it.problem.as_deref().unwrap_or(""),
-                    it.parameters
+                    provider.path,
+                    provider.problem.is_none(),
+                    provider.problem.as_deref().unwrap_or(""),
+                    provider.parameters
                 ])
             };
-            let of_node = |(node, all): &(&Node, &Vec<ProviderReport>)| {
+            let node_entry = |(node, providers): &(&Node, &Vec<ProviderReport>)| {
                 (
                     node.name.to_string(),
-                    all.iter().filter(|it| it.name == name).map(entry).collect(),
+                    providers.iter().filter(|provider| provider.name == name).map(entry).collect(),
                 )
             };
-            Value::Object(answers.iter().map(of_node).collect())
+            Value::Object(answers.iter().map(node_entry).collect())
         }
         "nodegroup_status" => {
             let mut groups = Map::new();
             for group in state.groups.values() {
                 let mut nodes =
                     answers.iter().filter(|(node, _)| node.group == group.uuid).peekable();
-                let works = nodes.peek().is_some() && nodes.all(|(_, all)| usable(all).is_some());
+                let works = nodes.peek().is_some()
+                    && nodes.all(|(_, providers)| usable(providers).is_some());
                 groups.insert(group.name.to_string(), json!(works));
             }
             Value::Object(groups)
         }
         _ => {
-            let lists: Vec<_> =
-                answers.iter().filter_map(|(_, all)| Some(usable(all)?.parameters)).collect();
-            let everywhere = |it: &&(String, String)| lists.iter().all(|list| list.contains(it));
-            json!(lists.first().into_iter().flatten().filter(everywhere).collect::<Vec<_>>())
+            let lists: Vec<_> = answers
+                .iter()
+                .filter_map(|(_, providers)| Some(usable(providers)?.parameters))
+                .collect();
+            let is_common =
+                |parameter: &&(String, String)| lists.iter().all(|list| list.contains(parameter));
+            json!(lists.first().into_iter().flatten().filter(is_common).collect::<Vec<_>>())
         }
     }
 }
@@ -85,14 +91,17 @@ impl LogicalUnit for ExtStorageDiagnose {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Asked::of(&[], state).map(|asked| asked.queries(&FactQuery::Providers))
+        Asked::of(&[], state).map(|nodes| nodes.queries(&FactQuery::Providers))
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (mut answers, silent) = Asked::of(&[], state)?.answers(facts, &Question::providers());
         answers.retain(|(node, _)| node.vm_capable);
-        let mut names: BTreeSet<_> =
-            answers.iter().flat_map(|(_, all)| *all).map(|it| &it.name).collect();
+        let mut names: BTreeSet<_> = answers
+            .iter()
+            .flat_map(|(_, providers)| *providers)
+            .map(|provider| &provider.name)
+            .collect();
         names.retain(|name| self.names.is_empty() || self.names.contains(name));
         let row = |name: &String| {
             self.output_fields.iter().map(|field| cell(state, &answers, name, field)).collect()

@@ -26,9 +26,9 @@ impl LogicalUnit for TagsDel {
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
         let object = resolve(&self.object, state)?;
         let present: BTreeSet<&String> = tags_of(object, state).iter().collect();
-        let wanted: BTreeSet<&String> = self.tags.iter().collect();
+        let requested: BTreeSet<&String> = self.tags.iter().collect();
         let missing: Vec<String> =
-            wanted.difference(&present).map(|tag| format!("'{tag}'")).collect();
+            requested.difference(&present).map(|tag| format!("'{tag}'")).collect();
         if missing.is_empty() {
             return Ok(Plan { object });
         }

@@ -10,10 +10,10 @@ use crate::wrong_input;
 
 impl Inquiry for TagsGet {
     fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
-        let name = self.name.as_ref().filter(|it| !it.is_empty());
+        let name = self.name.as_ref().filter(|name| !name.is_empty());
         let object = serde_json::json!({ "kind": self.kind, "name": name });
         let object = serde_json::from_value(object)
-            .map_err(|why| wrong_input(format!("kind and name: {why}")))?;
+            .map_err(|error| wrong_input(format!("kind and name: {error}")))?;
         Ok(super::tags_of(super::resolve(&object, state)?, state).into_iter().cloned().collect())
     }
 }

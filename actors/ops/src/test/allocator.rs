@@ -26,7 +26,7 @@ const TEXT_BYTES_MAX: usize = 768 * 1024;
 fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<InstanceCreate>, Fault> {
     let default = guest::cluster(state)?.enabled_disk_templates.first().copied();
     let template = op.disk_template.or(default).unwrap_or(DiskTemplate::Diskless);
-    let one = |name: String| {
+    let build = |name: String| {
         let fields = json!({
             "instance_name": name, "disk_template": template, "hypervisor": op.hypervisor,
             "disks": if template == DiskTemplate::Diskless { &[][..] } else { &op.disks },
@@ -39,9 +39,9 @@ fn new_instances(op: &TestAllocator, state: &ClusterState) -> Result<Vec<Instanc
         Ok(new)
     };
     match op.mode {
-        AllocatorMode::Allocate => Ok(vec![one(op.name.to_string())?]),
+        AllocatorMode::Allocate => Ok(vec![build(op.name.to_string())?]),
         AllocatorMode::MultiAllocate => {
-            (0..op.count).map(|number| one(format!("{}{number}", op.name))).collect()
+            (0..op.count).map(|number| build(format!("{}{number}", op.name))).collect()
         }
         _ => Ok(Vec::new()),
     }
@@ -52,7 +52,8 @@ fn leaving<'a>(op: &TestAllocator, state: &'a ClusterState) -> Result<Leaving<'a
         if op.instances.is_empty() { std::slice::from_ref(&op.name) } else { &op.instances };
     let instances = names.iter().map(|name| guest::find(state, name).map(AsRef::as_ref));
     let instances: Vec<&Instance> = instances.collect::<Result<_, _>>()?;
-    let from = instances.first().and_then(|it| state.nodes.get(&it.primary)).map(|it| it.group);
+    let first_primary = instances.first().and_then(|instance| state.nodes.get(&instance.primary));
+    let from = first_primary.map(|node| node.group);
     let groups = (op.mode == AllocatorMode::ChangeGroup)
         .then(|| evacuation::target_groups(state, from, &op.target_groups));
     Ok(Leaving { instances, mode: op.evac_mode, groups: groups.transpose()?, ignore_ratios: false })
@@ -60,11 +61,12 @@ fn leaving<'a>(op: &TestAllocator, state: &'a ClusterState) -> Result<Leaving<'a
 
 fn choice<'a>(
     op: &'a TestAllocator,
-    (state, facts): (&'a ClusterState, &'a Facts),
+    state: &'a ClusterState,
+    facts: &'a Facts,
     new: &'a [InstanceCreate],
 ) -> Result<Choice<'a>, Fault> {
-    let wanted = match (op.mode, new) {
-        (AllocatorMode::Allocate, [one]) => Wanted::New(one),
+    let kind = match (op.mode, new) {
+        (AllocatorMode::Allocate, [instance]) => Wanted::New(instance),
         (AllocatorMode::Allocate | AllocatorMode::MultiAllocate, _) => Wanted::Many(new),
         (AllocatorMode::Relocate, _) => Wanted::Other(guest::find(state, &op.name)?),
         (AllocatorMode::NodeEvacuate | AllocatorMode::ChangeGroup, _) => {
@@ -73,8 +75,8 @@ fn choice<'a>(
     };
     let cluster = guest::cluster(state)?;
     let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    let fit = takers(state).iter().map(|node| node.name.to_string()).collect();
-    Ok(Choice { allocator, state, cluster, facts, wanted, fit })
+    let candidates = takers(state).iter().map(|node| node.name.to_string()).collect();
+    Ok(Choice { allocator, state, cluster, facts, wanted: kind, fit: candidates })
 }
 
 impl LogicalUnit for TestAllocator {
@@ -86,9 +88,9 @@ impl LogicalUnit for TestAllocator {
         if !(1..=COUNT_MAX).contains(&self.count) {
             return Err(wrong_input(format!("count: {} is not from 1 to {COUNT_MAX}", self.count)));
         }
-        self.disks.iter().enumerate().try_for_each(|(index, disk)| {
-            crate::instance::check_disk(DiskTemplate::Plain, index, disk)
-        })?;
+        for (index, disk) in self.disks.iter().enumerate() {
+            crate::instance::check_disk(DiskTemplate::Plain, index, disk)?;
+        }
         check_iallocator(self.iallocator.as_ref(), &[])
     }
 
@@ -104,8 +106,8 @@ impl LogicalUnit for TestAllocator {
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
         match (self.direction, new_instances(self, state)) {
             (AllocatorDirection::Out, Ok(new)) => {
-                let choice = || choice(self, (state, facts), &new);
-                allocator::question(self.iallocator.as_ref(), state, choice)
+                let build_request = || choice(self, state, facts, &new);
+                allocator::question(self.iallocator.as_ref(), state, build_request)
             }
             _ => Vec::new(),
         }
@@ -113,10 +115,10 @@ impl LogicalUnit for TestAllocator {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<String, Fault> {
         let new = new_instances(self, state)?;
-        let choice = choice(self, (state, facts), &new)?;
+        let request = choice(self, state, facts, &new)?;
         let text = match self.direction {
-            AllocatorDirection::In => choice.input(),
-            AllocatorDirection::Out => choice.output()?,
+            AllocatorDirection::In => request.input(),
+            AllocatorDirection::Out => request.output()?,
         };
         if text.len() > TEXT_BYTES_MAX {
             return Err(wrong_state(format!(
@@ -143,12 +145,17 @@ mod tests {
     use crate::samples::model::{op, with_movable, with_rack};
     use crate::samples::with_mirrored;
 
-    fn ask(mut rig: crate::rig::Rig, direction: &str, mode: &str, name: &str) -> serde_json::Value {
+    fn ask(
+        mut fixture: crate::rig::Rig,
+        direction: &str,
+        mode: &str,
+        name: &str,
+    ) -> serde_json::Value {
         let fields = json!({
             "direction": direction, "mode": mode, "name": name, "count": 2,
             "disks": [{ "size": 64 }], "evac_mode": "primary-only",
         });
-        let text = rig.run(op("TEST_ALLOCATOR", fields));
+        let text = fixture.run(op("TEST_ALLOCATOR", fields));
         serde_json::from_str(text.as_str().expect("text")).expect("a document")
     }
 
@@ -162,9 +169,9 @@ mod tests {
             ("node-evacuate", "web1"),
             ("change-group", "web1"),
         ] {
-            let rig = || with_rack(with_movable());
-            assert_eq!(ask(rig(), "in", mode, name)["request"]["type"], mode);
-            let answer = ask(rig(), "out", mode, name);
+            let fixture = || with_rack(with_movable());
+            assert_eq!(ask(fixture(), "in", mode, name)["request"]["type"], mode);
+            let answer = ask(fixture(), "out", mode, name);
             assert_eq!(answer["success"], true, "{mode}: {answer}");
         }
     }

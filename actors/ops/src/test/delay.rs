@@ -109,17 +109,17 @@ fn wait_at_socket(op: &TestDelay, round: u32, node: NodeUuid, path: &str) -> Ste
 }
 
 fn one_round(op: &TestDelay, round: u32, plan: &Plan) -> Vec<Step> {
-    let mut says = iteration(op, round);
+    let mut message = iteration(op, round);
     let mut steps = Vec::new();
     if op.on_master {
         let wait = Act::Wait { duration: op.duration.0 };
         let name = format!("wait on the master, round {round}");
-        steps.push(Step::new(name, wait).says_if(says.take()));
+        steps.push(Step::new(name, wait).says_if(message.take()));
     }
     for node in &plan.nodes {
         let wait = Act::call(*node, NodeDelay::of(op.duration.0));
         let name = format!("wait on node {node}, round {round}");
-        steps.push(Step::new(name, wait).says_if(says.take()));
+        steps.push(Step::new(name, wait).says_if(message.take()));
     }
     steps
 }

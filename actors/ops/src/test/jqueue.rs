@@ -36,11 +36,11 @@ impl LogicalUnit for TestJqueue {
     }
 
     fn steps(&self, (): &(), _done: &[StepRecord]) -> Vec<Step> {
-        let say = |(number, line): (usize, &String)| {
+        let log_step = |(number, line): (usize, &String)| {
             let pause = Act::Wait { duration: Millis(1) };
             Step::new(format!("write line {number}"), pause).says(format!("TESTMSG={line}"))
         };
-        self.log_messages.iter().enumerate().map(say).collect()
+        self.log_messages.iter().enumerate().map(log_step).collect()
     }
 
     fn result(&self, (): &(), _done: &[StepRecord]) -> Result<Self::Output, Fault> {

@@ -30,7 +30,7 @@ impl LogicalUnit for TestOsParams {
     }
 
     fn steps(&self, names: &Vec<String>, _done: &[StepRecord]) -> Vec<Step> {
-        let says = format!("Secret OS parameters: {}", names.join(", "));
-        vec![Step::new("name the parameters", Act::Wait { duration: Millis(1) }).says(says)]
+        let message = format!("Secret OS parameters: {}", names.join(", "));
+        vec![Step::new("name the parameters", Act::Wait { duration: Millis(1) }).says(message)]
     }
 }

@@ -45,6 +45,6 @@ pub(super) fn of(cluster: &Cluster) -> Vec<String> {
         (kvm.security_model == SecurityModel::None, "QEMU runs as root", "security_model=auto"),
     ];
     let advice =
-        |(_, why, value)| format!("kvm: {why}; consider `gnt-cluster modify -H kvm:{value}`");
+        |(_, reason, value)| format!("kvm: {reason}; consider `gnt-cluster modify -H kvm:{value}`");
     rules.into_iter().filter(|(applies, ..)| *applies).map(advice).collect()
 }

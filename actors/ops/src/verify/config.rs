@@ -18,57 +18,72 @@ const EXPIRY_WARNING_DAYS: u64 = 30;
 const EXPIRY_ERROR_DAYS: u64 = 7;
 
 /// Returns a problem if the certificate has expired or expires soon. `subject` names it.
-pub(super) fn expiry(code: Code, what: &str, left_s: u64, fix: String) -> Option<Problem> {
+pub(super) fn expiry(code: Code, subject: &str, left_s: u64, fix: String) -> Option<Problem> {
     let limits = [EXPIRY_ERROR_DAYS, EXPIRY_WARNING_DAYS];
     let days = limits.into_iter().find(|days| left_s < days * DAY_S)?;
     let text = match left_s {
-        0 => format!("{what} has expired"),
-        _ => format!("{what} expires within {days} days"),
+        0 => format!("{subject} has expired"),
+        _ => format!("{subject} expires within {days} days"),
     };
     Some(Problem::new(code, text, fix).error_if(days == EXPIRY_ERROR_DAYS))
 }
 
 /// Runs the cluster-wide checks, whose findings belong to no node group.
-pub fn config(state: &ClusterState, work: &Work, now: Timestamp) -> Result<VerdictPart, Fault> {
+pub fn config(
+    state: &ClusterState,
+    active_changes: &Work,
+    now: Timestamp,
+) -> Result<VerdictPart, Fault> {
     let cluster = guest::cluster(state)?;
-    let mut found = Findings::default();
+    let mut findings = Findings::default();
     let pool = state.pool_without(&BTreeSet::new());
     if pool.now < pool.wanted {
         let text = format!("not enough master candidates: {} of {}", pool.now, pool.wanted);
         let next = state.promotions(cluster.candidate_pool_size, &BTreeSet::new());
         let next = next.first().map_or("NODE", |node| node.name.as_str());
         let fix = format!("run `gnt-node modify --master-candidate yes {next}`");
-        found.error(Code::ClusterCfg, "", text, fix);
+        findings.error(Code::ClusterCfg, "", text, fix);
     }
-    for instance in state.instances.values().filter(|it| !work.instances.contains(&it.name)) {
+    for instance in state
+        .instances
+        .values()
+        .filter(|instance| !active_changes.instances.contains(&instance.name))
+    {
         let name = &instance.name;
         if let Err(fault) = guest::check_parameters(cluster, instance) {
             let text = format!("instance {name} cannot start: {}", fault.message);
             let fix = format!("change that with `gnt-instance modify {name}`");
-            found.error(Code::ClusterCfg, "", text, fix);
+            findings.error(Code::ClusterCfg, "", text, fix);
         }
-        if let Some(open) = instance.open_migration {
-            let target = state.name_of_node(open.target);
+        if let Some(migration) = instance.open_migration {
+            let target = state.name_of_node(migration.target);
             let text = format!("the migration of instance {name} to {target} did not finish");
             let fix = format!("run `gnt-instance migrate --cleanup {name}`");
-            found.error(Code::ClusterCfg, "", text, fix);
+            findings.error(Code::ClusterCfg, "", text, fix);
         }
     }
     if state.is_merging() {
         let text = "a merge with another cluster has not finished".to_owned();
-        found.error(Code::ClusterCfg, "", text, "run `gnt-cluster merge` again, as before".into());
+        findings.error(
+            Code::ClusterCfg,
+            "",
+            text,
+            "run `gnt-cluster merge` again, as before".into(),
+        );
     }
     let signing = state.trust.signing.as_ref();
     if let Some(until) = signing.and_then(|authority| valid_until(&authority.certificate)) {
         let fix = "run `gnt-cluster renew-crypto --new-cluster-certificate`".to_owned();
         let left_s = until.saturating_sub(now.seconds());
         let problem = expiry(Code::ClusterCert, "the cluster's certificate authority", left_s, fix);
-        problem.into_iter().for_each(|problem| found.add("", problem));
+        if let Some(problem) = problem {
+            findings.add("", problem);
+        }
     }
     let notes = [
         (state.watcher_pause(now).is_some(), "the watcher is paused."),
         (cluster.settings.queue_drained, "the job queue is drained."),
     ];
-    let notes = notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned());
-    Ok(VerdictPart { findings: found.0, notes: notes.collect(), ..VerdictPart::default() })
+    let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
+    Ok(VerdictPart { findings: findings.0, notes: notes.collect(), ..VerdictPart::default() })
 }

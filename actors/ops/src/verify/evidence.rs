@@ -49,7 +49,7 @@ impl Work {
     /// Adds the instances and nodes that the unfinished jobs in `state` are changing.
     pub fn and(mut self, state: &ClusterState) -> Self {
         let ops =
-            state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|it| &it.ops);
+            state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|job| &job.ops);
         for op in ops.filter(|op| !op.status.is_final() && !op.steps.is_empty()) {
             // A new instance is in the configuration before its guest starts.
             match &op.input.op {
@@ -72,23 +72,23 @@ impl Work {
 pub fn checkups(
     state: &ClusterState,
     depth: Depth,
-    wanted: &dyn Fn(NodeUuid) -> bool,
+    is_selected: &dyn Fn(NodeUuid) -> bool,
 ) -> BTreeMap<NodeUuid, Checkup> {
-    let mut all = BTreeMap::new();
+    let mut checks = BTreeMap::new();
     let mut bridges = BTreeMap::<GroupUuid, BTreeSet<String>>::new();
-    let Some(cluster) = &state.cluster else { return all };
+    let Some(cluster) = &state.cluster else { return checks };
     let programs = state.nodes.values().filter_map(|node| state.oob_program(node));
     let mut oob_programs: Vec<String> = programs.map(str::to_owned).collect();
     oob_programs.sort_unstable();
     oob_programs.dedup();
-    for node in state.nodes.values().filter(|node| !node.offline && wanted(node.uuid)) {
-        all.insert(node.uuid, without_guests(state, cluster, node, &oob_programs));
+    for node in state.nodes.values().filter(|node| !node.offline && is_selected(node.uuid)) {
+        checks.insert(node.uuid, without_guests(state, cluster, node, &oob_programs));
     }
     for instance in state.instances.values() {
         for node in instance.nodes() {
             let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
-            if let Some(checkup) = all.get_mut(&node) {
-                checkup.disks.extend(disks.map(|disk| instance.volume(disk, node)));
+            if let Some(check) = checks.get_mut(&node) {
+                check.disks.extend(disks.map(|disk| instance.volume(disk, node)));
             }
         }
         let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
@@ -105,46 +105,51 @@ pub fn checkups(
             let replica = None;
             let firmware = None;
             let disk = Volume { uuid, instance, index, size, mode, replica, firmware, location };
-            all.get_mut(node).into_iter().for_each(|it| it.disks.push(disk.clone()));
+            if let Some(check) = checks.get_mut(node) {
+                check.disks.push(disk.clone());
+            }
         }
     }
-    for (node, checkup) in all.iter_mut().filter(|(_, it)| !it.hypervisors.is_empty()) {
-        let of_group = state.group_of(*node).and_then(|group| bridges.get(&group));
-        checkup.bridges.extend(of_group.into_iter().flatten().cloned());
+    for (node, check) in checks.iter_mut().filter(|(_, check)| !check.hypervisors.is_empty()) {
+        let group_bridges = state.group_of(*node).and_then(|group| bridges.get(&group));
+        check.bridges.extend(group_bridges.into_iter().flatten().cloned());
     }
-    introduce(state, depth, &mut all);
-    all
+    introduce(state, depth, &mut checks);
+    checks
 }
 
 /// The number of following nodes in its group that each node connects to in a routine check.
 /// Checking all pairs would take 10,000 handshakes for 100 nodes.
-const NEIGHBORS: (usize, usize) = (2, 32);
+const ROUTINE_NEIGHBORS: usize = 2;
 
 /// The number of following nodes in its group that each node connects to with `--live`.
-fn introduce(state: &ClusterState, depth: Depth, all: &mut BTreeMap<NodeUuid, Checkup>) {
-    let n_neighbors = if matches!(depth, Depth::Live) { NEIGHBORS.1 } else { NEIGHBORS.0 };
+const LIVE_NEIGHBORS: usize = 32;
+
+/// Assigns each node that can run guests the neighbors that it must connect to.
+fn introduce(state: &ClusterState, depth: Depth, checks: &mut BTreeMap<NodeUuid, Checkup>) {
+    let n_neighbors = if matches!(depth, Depth::Live) { LIVE_NEIGHBORS } else { ROUTINE_NEIGHBORS };
     let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
-    let hosts = all.iter().filter(|(_, checkup)| !checkup.hypervisors.is_empty());
+    let hosts = checks.iter().filter(|(_, check)| !check.hypervisors.is_empty());
     for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {
         rings.entry(node.group).or_default().push(node);
     }
     for ring in rings.values() {
-        for (place, node) in ring.iter().enumerate() {
-            let next = ring.iter().cycle().skip(place + 1).take(n_neighbors.min(ring.len() - 1));
-            let next = next.map(|it| (it.uuid, it.address.clone()));
-            all.entry(node.uuid).or_default().neighbors.extend(next);
+        for (position, node) in ring.iter().enumerate() {
+            let next = ring.iter().cycle().skip(position + 1).take(n_neighbors.min(ring.len() - 1));
+            let next = next.map(|neighbor| (neighbor.uuid, neighbor.address.clone()));
+            checks.entry(node.uuid).or_default().neighbors.extend(next);
         }
     }
 }
 
 fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[String]) -> Checkup {
-    let mut checkup = Checkup::default();
+    let mut check = Checkup::default();
     if node.master_capable {
-        checkup.oob_programs = oob.to_vec();
-        checkup.master_ip_script = cluster.settings.use_external_mip_script;
+        check.oob_programs = oob.to_vec();
+        check.master_ip_script = cluster.settings.use_external_mip_script;
     }
     if !node.vm_capable || node.witness {
-        return checkup;
+        return check;
     }
     let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_files();
     let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
@@ -159,7 +164,7 @@ fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[S
         secondary_ip: node.own_secondary_ip().filter(|_| replicates),
         drbd_helper: cluster.settings.drbd_helper.clone(),
         exclusive_storage: state.has_exclusive_storage(node),
-        ..checkup
+        ..check
     }
 }
 
@@ -185,17 +190,17 @@ pub struct Examined {
     pub disks: BTreeMap<DiskUuid, DiskDefect>,
 }
 
-fn digest(checkup: &Checkup) -> u64 {
+fn digest(check: &Checkup) -> u64 {
     let mut hasher = DefaultHasher::new();
-    checkup.hash(&mut hasher);
+    check.hash(&mut hasher);
     hasher.finish()
 }
 
 impl Examined {
     /// Records an answer. `is_stable` is false if a job may have changed the node during the check.
-    pub fn new(checkup: &Checkup, answer: Fact, at: Timestamp, is_calm: bool) -> Self {
-        let mut found = match answer {
-            Fact::Examination(found) => Ok(*found),
+    pub fn new(check: &Checkup, answer: Fact, received_at: Timestamp, is_stable: bool) -> Self {
+        let mut result = match answer {
+            Fact::Examination(report) => Ok(*report),
             Fact::No { reason } | Fact::Unreachable { reason } => {
                 Err(ExaminationFailure { code: Code::NodeRpc, reason })
             }
@@ -205,23 +210,23 @@ impl Examined {
             }),
         };
         let mut disks = BTreeMap::new();
-        if let Ok(found) = &mut found {
-            disks.extend(std::mem::take(&mut found.disks));
-            if !is_calm {
-                (found.unknown_volumes, found.unknown_replicas) = Default::default();
+        if let Ok(report) = &mut result {
+            disks.extend(std::mem::take(&mut report.disks));
+            if !is_stable {
+                (report.unknown_volumes, report.unknown_replicas) = Default::default();
             }
         }
-        Self { at, asked: is_calm.then(|| digest(checkup)), found, disks }
+        Self { at: received_at, asked: is_stable.then(|| digest(check)), found: result, disks }
     }
 
     /// Whether this is a complete answer to `check`.
-    pub fn answers(&self, checkup: &Checkup) -> bool {
-        self.asked == Some(digest(checkup))
+    pub fn answers(&self, check: &Checkup) -> bool {
+        self.asked == Some(digest(check))
     }
 
     /// Whether the node could not reach a neighbor. The neighbor may just have been restarting.
     pub fn has_missed_a_neighbor(&self) -> bool {
-        self.found.as_ref().is_ok_and(|found| !found.unreached.is_empty())
+        self.found.as_ref().is_ok_and(|report| !report.unreached.is_empty())
     }
 
     /// Drops the result for a disk that a job was changing.
@@ -252,30 +257,32 @@ impl Evidence {
         depth: Depth,
         nodes: &[NodeUuid],
     ) -> Vec<(NodeUuid, FactQuery)> {
-        let all = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
-        all.flat_map(|(node, checkup)| {
-            let checkup = FactQuery::Checkup(Box::new(checkup));
-            [FactQuery::Node, FactQuery::Guests, checkup].map(|query| (node, query))
-        })
-        .collect()
+        let checks = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
+        checks
+            .flat_map(|(node, check)| {
+                let check = FactQuery::Checkup(Box::new(check));
+                [FactQuery::Node, FactQuery::Guests, check].map(|query| (node, query))
+            })
+            .collect()
     }
 
     pub fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
-        let work = Work::default().and(state);
-        let mut picture = Picture::default();
-        let now = checkups(state, depth, &|_| true);
-        let mut examined = BTreeMap::new();
+        let active_changes = Work::default().and(state);
+        let mut observed = Picture::default();
+        let current_checks = checkups(state, depth, &|_| true);
+        let mut health_checks = BTreeMap::new();
         for (node, query, fact) in &facts.answers {
-            let FactQuery::Checkup(checkup) = query else { continue };
-            let is_calm = !work.nodes.contains(node) && now.get(node) == Some(checkup);
-            let mut answer = Examined::new(checkup, fact.clone(), facts.now, is_calm);
+            let FactQuery::Checkup(check) = query else { continue };
+            let is_stable =
+                !active_changes.nodes.contains(node) && current_checks.get(node) == Some(check);
+            let mut answer = Examined::new(check, fact.clone(), facts.now, is_stable);
             match (facts.get(*node, &FactQuery::Node), facts.get(*node, &FactQuery::Guests)) {
                 (Some(Fact::Node(info)), Some(Fact::Guests(guests))) => {
                     let info = info.clone();
                     let guests = guests.clone();
                     let events = vec![ReportEvent::Full { info, guests, unreadable: Vec::new() }];
                     let boot = gantry_wire::BootId(Default::default());
-                    picture.report(Report { node: *node, boot, first: 0, events });
+                    observed.report(Report { node: *node, boot, first: 0, events });
                 }
                 (Some(Fact::No { reason }), _) => {
                     answer.found =
@@ -287,20 +294,26 @@ impl Evidence {
                 }
                 _ => {}
             }
-            examined.insert(*node, Arc::new(answer));
+            health_checks.insert(*node, Arc::new(answer));
         }
-        Self { picture: Arc::new(picture), examined, overdue: BTreeSet::new(), work, depth }
+        Self {
+            picture: Arc::new(observed),
+            examined: health_checks,
+            overdue: BTreeSet::new(),
+            work: active_changes,
+            depth,
+        }
     }
 
     /// A node's successful health check, unless the node is now offline or unreachable.
     pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &Examination)> {
-        let examined = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
-        Some((examined, examined.found.as_ref().ok()?))
+        let record = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
+        Some((record, record.found.as_ref().ok()?))
     }
 
     /// Whether the node is online, and not known to be disconnected.
     pub fn reaches(&self, node: &Node) -> bool {
-        let reports = self.picture.node(node.uuid).is_some_and(|it| it.connected);
-        !node.offline && (reports || node.witness)
+        let is_connected = self.picture.node(node.uuid).is_some_and(|observed| observed.connected);
+        !node.offline && (is_connected || node.witness)
     }
 }

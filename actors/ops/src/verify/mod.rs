@@ -74,32 +74,33 @@ pub fn groups(
     only: Option<GroupUuid>,
 ) -> Result<Vec<VerdictPart>, Fault> {
     let cluster = guest::cluster(state)?;
-    let wanted = |group: &NodeGroup| only.is_none_or(|only| only == group.uuid);
-    let info_of = |node| Some(&evidence.picture.node(node).filter(|it| it.connected)?.info);
-    let risks = allocator::risks::risks(cluster, state, &info_of, &wanted);
+    let is_selected = |group: &NodeGroup| only.is_none_or(|only| only == group.uuid);
+    let info_of =
+        |node| Some(&evidence.picture.node(node).filter(|observed| observed.connected)?.info);
+    let risks = allocator::risks::risks(cluster, state, &info_of, &is_selected);
     let mut instances: BTreeMap<Option<GroupUuid>, Vec<&Instance>> = BTreeMap::new();
     for instance in state.instance_names.values().filter_map(|id| state.instances.get(id)) {
         instances.entry(state.group_of(instance.primary)).or_default().push(instance);
     }
     let mut parts = BTreeMap::new();
-    for group in state.groups.values().filter(|group| wanted(group)) {
+    for group in state.groups.values().filter(|group| is_selected(group)) {
         let mut nodes: Vec<_> = state.nodes_in(group.uuid).collect();
         nodes.sort_by_cached_key(|node| nice_key(node.name.as_str()));
         let nodes = nodes.into_iter().map(AsRef::as_ref).collect();
         let instances = instances.remove(&Some(group.uuid)).unwrap_or_default();
         let scope = Scope { state, cluster, evidence, group, nodes, instances };
-        let mut found = Findings::default();
-        nodes::check(&scope, &mut found);
-        instances::check(&scope, &mut found);
-        nodes::check_placement(&scope, &risks, &mut found);
-        let examined_at = |node: &&Node| {
-            let examined = evidence.examined.get(&node.uuid).filter(|it| it.found.is_ok());
-            (node.name.clone(), examined.filter(|_| !node.offline).map(|it| it.at))
+        let mut findings = Findings::default();
+        nodes::check(&scope, &mut findings);
+        instances::check(&scope, &mut findings);
+        nodes::check_placement(&scope, &risks, &mut findings);
+        let checked_at = |node: &&Node| {
+            let record = evidence.examined.get(&node.uuid).filter(|record| record.found.is_ok());
+            (node.name.clone(), record.filter(|_| !node.offline).map(|record| record.at))
         };
         let part = VerdictPart {
             group: Some(group.name.clone()),
-            nodes: scope.nodes.iter().map(examined_at).collect(),
-            findings: found.0,
+            nodes: scope.nodes.iter().map(checked_at).collect(),
+            findings: findings.0,
             assessment: assessment::of(cluster),
             notes: notes(&scope),
         };
@@ -111,43 +112,53 @@ pub fn groups(
 /// Ganeti's "Other Notes", plus counts of the instances that were not checked.
 fn notes(scope: &Scope<'_>) -> Vec<String> {
     let Scope { cluster, evidence, .. } = scope;
-    let instances =
-        |is: &dyn Fn(&Instance) -> bool| scope.instances.iter().filter(|it| is(it)).count();
-    let nodes = |is: &dyn Fn(&Node) -> bool| scope.nodes.iter().filter(|it| is(it)).count();
-    let unchecked = |depth: Depth, it: &Instance| it.disks.iter().any(|it| !depth.includes(it));
+    let count_instances = |matches: &dyn Fn(&Instance) -> bool| {
+        scope.instances.iter().filter(|instance| matches(instance)).count()
+    };
+    let count_nodes =
+        |matches: &dyn Fn(&Node) -> bool| scope.nodes.iter().filter(|node| matches(node)).count();
+    let has_unchecked_disk =
+        |depth: Depth, instance: &Instance| instance.disks.iter().any(|disk| !depth.includes(disk));
     let counts = [
         (
-            instances(&|it| !it.disk_template.is_mirrored() && !it.disk_template.is_everywhere()),
+            count_instances(&|instance| {
+                !instance.disk_template.is_mirrored() && !instance.disk_template.is_everywhere()
+            }),
             "non-redundant instance(s) found.",
         ),
         (
-            instances(&|it| !it.beparams.over(&cluster.beparams).auto_balance),
+            count_instances(&|instance| !instance.beparams.over(&cluster.beparams).auto_balance),
             "non-auto-balanced instance(s) found.",
         ),
         (
-            instances(&|it| it.admin_state == gantry_model::config::AdminState::Offline),
+            count_instances(&|instance| {
+                instance.admin_state == gantry_model::config::AdminState::Offline
+            }),
             "offline instance(s) found.",
         ),
-        (nodes(&|it| it.offline), "offline node(s) found."),
-        (nodes(&|it| it.drained), "drained node(s) found."),
+        (count_nodes(&|node| node.offline), "offline node(s) found."),
+        (count_nodes(&|node| node.drained), "drained node(s) found."),
         (
-            nodes(&|it| it.is_in_maintenance()),
+            count_nodes(&|node| node.is_in_maintenance()),
             "node(s) in maintenance; `gnt-cluster maintain --abort` ends it.",
         ),
         (
-            instances(&|it| evidence.work.instances.contains(&it.name)),
+            count_instances(&|instance| evidence.work.instances.contains(&instance.name)),
             "instance(s) not checked, because jobs are changing them.",
         ),
         (
-            instances(&|it| unchecked(evidence.depth, it) && !unchecked(Depth::Live, it)),
+            count_instances(&|instance| {
+                has_unchecked_disk(evidence.depth, instance)
+                    && !has_unchecked_disk(Depth::Live, instance)
+            }),
             "instance(s) on Ceph or Gluster; only --live looks for their disks.",
         ),
         (
-            instances(&|it| unchecked(Depth::Live, it)),
+            count_instances(&|instance| has_unchecked_disk(Depth::Live, instance)),
             "instance(s) on external storage, whose disks are not checked.",
         ),
     ];
-    counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")).collect()
+    counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, text)| format!("{n} {text}")).collect()
 }
 
 /// Keeps at most [`OF_CODE_MAX`] errors and as many warnings per code, and counts the rest in a

@@ -17,58 +17,67 @@ use crate::steps::allocator::risks::Risk;
 /// Ganeti's limit for the difference between a node's clock and the master's.
 const CLOCK_SKEW_MAX_S: u64 = 150;
 
-pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
+pub(super) fn check(scope: &Scope<'_>, findings: &mut Findings) {
     let evidence = scope.evidence;
     let mut hosts = Vec::new();
     for node in scope.nodes.iter().filter(|node| !node.offline) {
-        connection(scope, node, found);
-        guests(scope, node, found);
-        let Some((examined, examination)) = evidence.found(node) else { continue };
-        examination.problems.iter().for_each(|it| found.add(node.name.as_str(), it.clone()));
-        machine(scope, node, (examined, examination), found);
-        leftovers(scope, node, examination, found);
-        neighbors(scope, node, examination, found);
-        hosts.extend((node.vm_capable && !node.witness).then_some((*node, examination)));
+        connection(scope, node, findings);
+        guests(scope, node, findings);
+        let Some((record, examination)) = evidence.found(node) else { continue };
+        for problem in &examination.problems {
+            findings.add(node.name.as_str(), problem.clone());
+        }
+        machine(scope, node, record, examination, findings);
+        leftovers(scope, node, examination, findings);
+        neighbors(scope, node, examination, findings);
+        if node.vm_capable && !node.witness {
+            hosts.push((*node, examination));
+        }
     }
-    definitions(&hosts, found);
-    shared_locks(&hosts, found);
-    storage(scope, &hosts, found);
+    definitions(&hosts, findings);
+    shared_locks(&hosts, findings);
+    storage(scope, &hosts, findings);
 }
 
-fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
+fn connection(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     let evidence = scope.evidence;
     let name = node.name.as_str();
-    let failure = evidence.examined.get(&node.uuid).and_then(|it| it.found.as_ref().err());
+    let failure = evidence.examined.get(&node.uuid).and_then(|record| record.found.as_ref().err());
     // A connected node may be running guests, so do not advise marking it offline.
-    let fix = if evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
+    let fix = if evidence.picture.node(node.uuid).is_some_and(|observed| observed.connected) {
         "run `gantry doctor` there".to_owned()
     } else {
         format!("run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`")
     };
     match failure {
         Some(ExaminationFailure { code: Code::NodeRpc, reason }) => {
-            found.error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
+            findings.error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
         }
         Some(ExaminationFailure { code, reason }) => {
-            found.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
+            findings.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
         }
         None if evidence.found(node).is_some() && !evidence.overdue.contains(&node.uuid) => {}
         None if evidence.reaches(node) || evidence.picture.awaits(node.uuid) => {
             let fix = "`gnt-cluster verify --live` waits for it".to_owned();
-            found.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
+            findings.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
         }
-        None => found.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix),
+        None => {
+            findings.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix)
+        }
     }
 }
 
-fn guests(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
+fn guests(scope: &Scope<'_>, node: &Node, findings: &mut Findings) {
     let Scope { state, evidence, .. } = scope;
-    let Some(reported) = evidence.picture.node(node.uuid).filter(|it| it.connected) else { return };
+    let Some(reported) = evidence.picture.node(node.uuid).filter(|observed| observed.connected)
+    else {
+        return;
+    };
     let name = node.name.as_str();
     for (id, guest) in &reported.unreadable {
         let instance = state.name_of(id.0).unwrap_or_else(|| id.to_string());
         let text = format!("the state of guest {instance} is unknown");
-        found.error(Code::NodeHv, name, text, guest.reason.clone());
+        findings.error(Code::NodeHv, name, text, guest.reason.clone());
     }
     // A helper guest and a live restore run before their instance exists.
     if evidence.work.nodes.contains(&node.uuid) {
@@ -78,64 +87,69 @@ fn guests(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
     for guest in running.filter(|guest| !state.instances.contains_key(&guest.instance)) {
         let text = format!("node is running unknown instance {}", guest.name);
         let fix = format!("run `gantry local stop --force {}` there", guest.name);
-        found.error(Code::NodeOrphanInstance, name, text, fix);
+        findings.error(Code::NodeOrphanInstance, name, text, fix);
     }
 }
 
 fn machine(
     scope: &Scope<'_>,
     node: &Node,
-    (examined, examination): (&Examined, &Examination),
-    found: &mut Findings,
+    record: &Examined,
+    examination: &Examination,
+    findings: &mut Findings,
 ) {
     let name = node.name.as_str();
-    let now_s = examined.at.seconds();
+    let now_s = record.at.seconds();
     if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
         let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
         let fix = "run `timedatectl set-ntp true` on both; it needs systemd-timesyncd or chrony";
-        found.error(Code::NodeTime, name, text, fix.to_owned());
+        findings.error(Code::NodeTime, name, text, fix.to_owned());
     }
-    let own = env!("CARGO_PKG_VERSION");
-    if examination.version != own {
-        let text = format!("it runs Gantry {}, and the master {own}", examination.version);
+    let master_version = env!("CARGO_PKG_VERSION");
+    if examination.version != master_version {
+        let text =
+            format!("it runs Gantry {}, and the master {master_version}", examination.version);
         let fix = format!(
             "finish the upgrade, or give it the master's program: run `gnt-cluster upgrade -n \
              {name} --to $(command -v gantry)` on the master"
         );
-        found.warning(Code::NodeVersion, name, text, fix);
+        findings.warning(Code::NodeVersion, name, text, fix);
     }
     let renew = || "run `gnt-cluster renew-crypto --new-node-certificates`".to_owned();
     let left_s = examination.certificate_expiry.map(|end| end.seconds().saturating_sub(now_s));
-    let what = format!("a certificate of node {name}");
-    let problem = left_s.and_then(|left_s| expiry(Code::ClusterClientCert, &what, left_s, renew()));
-    problem.into_iter().for_each(|problem| found.add("", problem));
+    let subject = format!("a certificate of node {name}");
+    let problem =
+        left_s.and_then(|left_s| expiry(Code::ClusterClientCert, &subject, left_s, renew()));
+    if let Some(problem) = problem {
+        findings.add("", problem);
+    }
     if scope.state.trust.retiring.as_ref().is_some_and(|old| old.pending.contains(&node.uuid)) {
-        found.warning(
+        findings.warning(
             Code::ClusterClientCert,
             "",
-            format!("{what} is from the old authority"),
+            format!("{subject} is from the old authority"),
             renew(),
         );
     }
 }
 
-fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
-    let missed = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
+fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, findings: &mut Findings) {
+    let unreached = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
     // A neighbor that the master cannot reach either gets its own finding.
-    for other in missed.filter(|other| scope.evidence.reaches(other)) {
+    for other in unreached.filter(|other| scope.evidence.reaches(other)) {
         let name = &other.name;
         let address = &other.address;
         let fix = "allow UDP between them; `nft list ruleset` shows each firewall".to_owned();
         let text = format!("it cannot connect to node {name} at {address}");
-        found.error(Code::NodeNet, node.name.as_str(), text, fix);
+        findings.error(Code::NodeNet, node.name.as_str(), text, fix);
     }
 }
 
-fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
+fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, findings: &mut Findings) {
     let name = node.name.as_str();
     for replica in &examination.unknown_replicas {
         let text = format!("DRBD resource {replica} belongs to no disk of this node");
-        found.error(Code::NodeDrbd, name, text, format!("run `drbdsetup down {replica}` there"));
+        findings.error(Code::NodeDrbd, name, text, format!("run `drbdsetup down {replica}` there"));
     }
     if examination.unknown_volumes.is_empty() {
         return;
@@ -148,13 +162,13 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &
         }
         if let Some(text) = needed_copy(scope, node, volume) {
             let fix = "keep it for now, and see \"Old copies\" in docs/drbd.md".to_owned();
-            found.warning(Code::NodeOrphanLv, name, text, fix);
+            findings.warning(Code::NodeOrphanLv, name, text, fix);
         } else {
             let fix = format!(
                 "add it to `gnt-cluster modify --reserved-lvs`, or run `lvremove {volume}` there \
                  if nobody needs its data"
             );
-            found.warning(Code::NodeOrphanLv, name, format!("volume {volume} is unknown"), fix);
+            findings.warning(Code::NodeOrphanLv, name, format!("volume {volume} is unknown"), fix);
         }
     }
 }
@@ -162,49 +176,52 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &
 /// Describes a volume that is an old replica of a disk, unless it is certainly redundant.
 fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
     let has_volume = |disk: &&Disk| {
-        let mut own = disk.location.logical_volumes().into_iter();
+        let mut volumes = disk.location.logical_volumes().into_iter();
         volume.contains(&format!("/{}.disk", disk.uuid))
-            || own.any(|(group, name)| {
+            || volumes.any(|(group, name)| {
                 volume.trim_end_matches("_replaced") == format!("{group}/{name}")
             })
     };
     let mut instances = scope.state.instances.values();
     let (instance, disk) =
-        instances.find_map(|one| Some((one, one.disks.iter().find(has_volume)?)))?;
+        instances.find_map(|instance| Some((instance, instance.disks.iter().find(has_volume)?)))?;
     let set = scope.state.replicas.get(&disk.uuid);
-    let why = match (set, set.and_then(|set| set.own_writes_on(node.uuid))) {
-        (_, Some(copy)) => format!(
+    let reason = match (set, set.and_then(|set| set.own_writes_on(node.uuid))) {
+        (_, Some(replica)) => format!(
             "may have writes from around {} that exist nowhere else",
-            copy.since.to_utc_text()
+            replica.since.to_utc_text()
         ),
         (Some(set), None) if set.stale.is_none() => return None,
         _ => "that disk has only one current copy".to_owned(),
     };
     Some(format!(
-        "volume {volume} is an old copy of disk/{} of {}, and {why}",
+        "volume {volume} is an old copy of disk/{} of {}, and {reason}",
         disk.index, instance.name
     ))
 }
 
 /// Checks that nodes see each other's file locks. QEMU's image lock is the last protection against
 /// two guests using the same file.
-fn shared_locks(hosts: &[(&Node, &Examination)], found: &mut Findings) {
+fn shared_locks(hosts: &[(&Node, &Examination)], findings: &mut Findings) {
     let tests: Vec<_> = hosts
         .iter()
-        .filter_map(|(node, examined)| Some((*node, examined.lock_test.as_ref()?)))
+        .filter_map(|(node, examination)| Some((*node, examination.lock_test.as_ref()?)))
         .collect();
     let sees = |test: &LockTest, node: &Node| test.seen.contains(&LockTest::byte_of(node.uuid));
     for pair in tests.windows(2) {
-        let [(one, of_one), (other, of_other)] = *pair else { continue };
-        if of_one.overlaps(of_other) && !sees(of_one, other) && !sees(of_other, one) {
+        let [(first, first_test), (second, second_test)] = *pair else { continue };
+        if first_test.overlaps(second_test)
+            && !sees(first_test, second)
+            && !sees(second_test, first)
+        {
             let text = format!(
                 "it and node {} do not see each other's locks on shared files, so both could \
                  run one instance",
-                other.name
+                second.name
             );
-            found.error(
+            findings.error(
                 Code::NodeSharedFileStoragePathUnusable,
-                one.name.as_str(),
+                first.name.as_str(),
                 text,
                 LockTest::FIX.to_owned(),
             );
@@ -214,112 +231,120 @@ fn shared_locks(hosts: &[(&Node, &Examination)], found: &mut Findings) {
 
 /// Checks that all nodes have the same OS definitions. An instance can only be installed, renamed
 /// or exported on a node that has its definition.
-fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
-    let mut models: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
+fn definitions(hosts: &[(&Node, &Examination)], findings: &mut Findings) {
+    let mut references: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
     for (node, examination) in hosts {
         for OsDefinition { name, .. } in &examination.definitions {
             if let Ok(definition) = usable(&examination.definitions, name) {
-                models.entry(name).or_insert((node, definition));
+                references.entry(name).or_insert((node, definition));
             }
         }
     }
     for (node, examination) in hosts {
         let node = node.name.as_str();
-        let all = &examination.definitions;
-        for OsDefinition { name, path, problem, .. } in all {
+        let node_definitions = &examination.definitions;
+        for OsDefinition { name, path, problem, .. } in node_definitions {
             let Some(problem) = problem else { continue };
             let text = format!("OS {name} in {path} is invalid: {problem}");
-            found.error(
+            findings.error(
                 Code::NodeOs,
                 node,
                 text,
                 "repair or remove it; see `gnt-os diagnose`".into(),
             );
         }
-        for (name, (other, model)) in &models {
-            let what = match all.iter().find(|it| it.name == *name) {
-                None => "is missing",
-                Some(own) if own.problem.is_none() && !is_alike(own, model) => "differs",
-                Some(_) => continue,
-            };
-            let path = &model.path;
+        for (name, (other, reference)) in &references {
+            let difference =
+                match node_definitions.iter().find(|definition| definition.name == *name) {
+                    None => "is missing",
+                    Some(own) if own.problem.is_none() && !is_alike(own, reference) => "differs",
+                    Some(_) => continue,
+                };
+            let path = &reference.path;
             let other = &other.name;
             let fix = format!(
                 "if the copy on {other} is the right one, run `rsync -a --mkpath {other}:{path}/ \
                  {path}/` there; `gnt-os diagnose` compares them"
             );
-            found.error(Code::NodeOs, node, format!("OS {name} {what}"), fix);
+            findings.error(Code::NodeOs, node, format!("OS {name} {difference}"), fix);
         }
     }
 }
 
-fn is_alike(one: &OsDefinition, other: &OsDefinition) -> bool {
-    let same = |one: &[String], other: &[String]| {
-        one.len() == other.len() && one.iter().all(|it| other.contains(it))
+fn is_alike(left: &OsDefinition, right: &OsDefinition) -> bool {
+    let same = |left: &[String], right: &[String]| {
+        left.len() == right.len() && left.iter().all(|item| right.contains(item))
     };
-    let names = |it: &OsDefinition| Vec::from_iter(it.parameters.iter().map(|it| it.0.clone()));
-    (one.api_version(), one.trusted) == (other.api_version(), other.trusted)
-        && same(&one.variants, &other.variants)
-        && same(&names(one), &names(other))
+    let names = |os: &OsDefinition| {
+        Vec::from_iter(os.parameters.iter().map(|parameter| parameter.0.clone()))
+    };
+    (left.api_version(), left.trusted) == (right.api_version(), right.trusted)
+        && same(&left.variants, &right.variants)
+        && same(&names(left), &names(right))
 }
 
-fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], found: &mut Findings) {
-    let mut versions =
-        hosts.iter().filter_map(|(node, it)| Some((node, it.drbd_version.as_ref()?)));
+fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], findings: &mut Findings) {
+    let mut versions = hosts
+        .iter()
+        .filter_map(|(node, examination)| Some((node, examination.drbd_version.as_ref()?)));
     let first = versions.next();
-    for ((node, version), (other, usual)) in versions.filter_map(|it| Some((it, first?))) {
-        if version != usual {
-            let text = format!("it has DRBD {version}, and {} has {usual}", other.name);
+    for ((node, version), (other, expected)) in versions.filter_map(|entry| Some((entry, first?))) {
+        if version != expected {
+            let text = format!("it has DRBD {version}, and {} has {expected}", other.name);
             let fix =
                 "install the same module on both, and run `modprobe -r drbd && modprobe drbd` \
                        on the node that has changed; reboot it instead if it has replicas"
                     .to_owned();
-            found.warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
+            findings.warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
         }
     }
     let sizes = hosts.iter().filter_map(|(_, examination)| examination.device_sizes);
-    let sizes = sizes.reduce(|all, own| (all.0.min(own.0), all.1.max(own.1)));
-    // Ganeti's margin: one percent of each.
-    let differ = |(least, most): &(_, _)| {
-        let [least, most] = [least, most].map(|it: &gantry_model::units::MiB| u128::from(it.0));
-        least * 101 < most * 99
+    let sizes =
+        sizes.reduce(|range, node_range| (range.0.min(node_range.0), range.1.max(node_range.1)));
+    // Ganeti allows a margin of one percent on each size.
+    let differ = |(smallest, largest): &(_, _)| {
+        let [smallest, largest] =
+            [smallest, largest].map(|size: &gantry_model::units::MiB| u128::from(size.0));
+        smallest * 101 < largest * 99
     };
-    if let Some((least, most)) = sizes.filter(differ) {
-        let text = format!("its devices for exclusive storage have from {least} to {most}");
+    if let Some((smallest, largest)) = sizes.filter(differ) {
+        let text = format!("its devices for exclusive storage have from {smallest} to {largest}");
         let fix = "see `gnt-node list-storage -t lvm-pv`, and exclude the odd ones with `gnt-node \
                    modify-storage --allocatable no`";
-        found.error(Code::GroupDifferentPvSize, scope.group.name.as_str(), text, fix.to_owned());
+        findings.error(Code::GroupDifferentPvSize, scope.group.name.as_str(), text, fix.to_owned());
     }
 }
 
 /// Finds a node that cannot take instances but is the secondary of an instance on `node`.
 fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
     let state = scope.state;
-    let is_out = |other: &&Arc<Node>| other.offline || other.is_closed();
+    let is_unavailable = |other: &&Arc<Node>| other.offline || other.is_closed();
     let is_needed = |other: &&Arc<Node>| {
         let mut instances = state.instances.values();
-        instances.any(|it| it.primary == node.uuid && it.secondary == Some(other.uuid))
+        instances
+            .any(|instance| instance.primary == node.uuid && instance.secondary == Some(other.uuid))
     };
-    state.nodes.values().filter(is_out).find(is_needed).map(|other| &other.name)
+    state.nodes.values().filter(is_unavailable).find(is_needed).map(|other| &other.name)
 }
 
 pub(super) fn check_placement(
     scope: &Scope<'_>,
     risks: &Result<BTreeMap<String, Risk>, PrepareError>,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let group = scope.group.name.as_str();
     let evidence = scope.evidence;
     let balance = || format!("`hbal -L -G {group} -X`");
     // Until a node has reported its memory, all other nodes would seem to fail N+1.
-    let is_known = !scope.nodes.iter().any(|it| !it.offline && evidence.picture.awaits(it.uuid));
+    let is_known =
+        !scope.nodes.iter().any(|node| !node.offline && evidence.picture.awaits(node.uuid));
     for node in scope.nodes.iter().filter(|node| evidence.reaches(node)) {
         let name = node.name.as_str();
         let risk = match risks {
             Ok(risks) => risks.get(name),
-            Err(why) => {
-                let text = format!("N+1 cannot be computed: {why}");
-                return found.error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
+            Err(reason) => {
+                let text = format!("N+1 cannot be computed: {reason}");
+                return findings.error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
             }
         };
         let Some(Risk { is_indispensable, shared_tags }) = risk else { continue };
@@ -340,12 +365,12 @@ pub(super) fn check_placement(
                     ),
                 ),
             };
-            found.error(Code::NodeN1, name, text, fix);
+            findings.error(Code::NodeN1, name, text, fix);
         }
         for tag in shared_tags {
             let text = format!("it runs several instances with the exclusion tag {tag}");
             let fix = format!("run {}, or move one with `gnt-instance migrate`", balance());
-            found.warning(Code::ExTags, name, text, fix);
+            findings.warning(Code::ExTags, name, text, fix);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::rig::{Rig, instance, node_id};
 
 // covers: O2 L1
 #[test]
-fn the_lock_is_the_big_one() {
+fn destroy_takes_the_big_lock_exclusively() {
     assert_eq!(Rig::alone().locks(ClusterDestroy {}), [["cluster/BGL Hold(Exclusive)"]]);
 }
 
@@ -23,20 +23,20 @@ fn a_cluster_with_other_nodes_or_instances_is_refused() {
             "the cluster still has 2 other nodes, remove them first: node2, node3".into()
         )
     );
-    let mut rig = Rig::alone();
+    let mut fixture = Rig::alone();
     let mut instance = instance();
     instance.primary = node_id(1);
-    rig.config(&[ConfigDelta::InstanceAdd(Box::new(instance))]).expect("a new instance");
+    fixture.config(&[ConfigDelta::InstanceAdd(Box::new(instance))]).expect("a new instance");
     assert_eq!(
-        rig.refusal(ClusterDestroy {}),
+        fixture.refusal(ClusterDestroy {}),
         (FaultCode::WrongState, "the cluster still has 1 instances, remove them first".into())
     );
 }
 
 // covers: O2
 #[test]
-fn it_is_over_and_the_answer_is_the_master() {
-    let mut rig = Rig::alone();
-    assert_eq!(rig.run(ClusterDestroy {}), json!("node1"));
-    assert!(rig.state.destroyed);
+fn destroy_marks_the_cluster_destroyed_and_returns_the_master() {
+    let mut fixture = Rig::alone();
+    assert_eq!(fixture.run(ClusterDestroy {}), json!("node1"));
+    assert!(fixture.state.destroyed);
 }

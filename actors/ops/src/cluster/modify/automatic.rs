@@ -29,15 +29,15 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
              oob_program; set it with gnt-node modify --node-parameters",
         );
     }
-    let stays = |instance: &std::sync::Arc<gantry_model::config::Instance>| {
+    let obstacle = |instance: &std::sync::Arc<gantry_model::config::Instance>| {
         Some((instance.name.clone(), state.why_it_stays(instance)?))
     };
-    let staying: Vec<_> = state.instances.values().filter_map(stays).collect();
-    let line = |(name, why)| {
-        format!(" - WARNING: instance {name} will not fail over if its node dies: {why}")
+    let unprotected: Vec<_> = state.instances.values().filter_map(obstacle).collect();
+    let line = |(name, reason)| {
+        format!(" - WARNING: instance {name} will not fail over if its node dies: {reason}")
     };
-    let n_more = staying.len().saturating_sub(NAMED_MAX);
-    let mut lines: Vec<String> = staying.into_iter().take(NAMED_MAX).map(line).collect();
+    let n_more = unprotected.len().saturating_sub(NAMED_MAX);
+    let mut lines: Vec<String> = unprotected.into_iter().take(NAMED_MAX).map(line).collect();
     if n_more > 0 {
         lines.push(format!(" - WARNING: {n_more} more instances will not fail over"));
     }

@@ -29,8 +29,9 @@ pub(super) fn change(
         if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware
             || new.hvparams.kvm.tpm != old.hvparams.kvm.tpm
         {
-            let mut instances = state.instances.values();
-            instances.try_for_each(|it| firmware::check(it, &new.hvparams_of(it)))?;
+            for instance in state.instances.values() {
+                firmware::check(instance, &new.hvparams_of(instance))?;
+            }
         }
     }
     if op.os_hvp.is_some() || (op.hvparams.is_some() && !new.settings.os.hvparams.is_empty()) {
@@ -71,7 +72,8 @@ fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Resu
 /// Checks the NICs without a network, which inherit the new mode and link unless they set them.
 fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fault> {
     for instance in state.instances.values() {
-        for (number, nic) in instance.nics.iter().enumerate().filter(|(_, it)| it.network.is_none())
+        for (number, nic) in
+            instance.nics.iter().enumerate().filter(|(_, nic)| nic.network.is_none())
         {
             nic.nicparams.over(defaults).check(nic.ip, true).map_err(|error| {
                 let name = &instance.name;
@@ -97,9 +99,12 @@ fn change_policy(
         check_templates(new, allowed)?;
     } else if let Some(enabled) = &op.enabled_disk_templates {
         // The policy allows a newly enabled template; templates that it forbade stay forbidden.
-        let is_allowed =
-            |it| old.policy.disk_templates.contains(it) || !old.enabled_disk_templates.contains(it);
-        let allowed: Vec<_> = enabled.iter().filter(|it| is_allowed(*it)).copied().collect();
+        let is_allowed = |template| {
+            old.policy.disk_templates.contains(template)
+                || !old.enabled_disk_templates.contains(template)
+        };
+        let allowed: Vec<_> =
+            enabled.iter().filter(|template| is_allowed(*template)).copied().collect();
         let names = some_names(&allowed).filter(|_| allowed != old.policy.disk_templates);
         lines.extend(names.map(|names| format!(" - INFO: The instance policy now allows {names}")));
         change.disk_templates = Some(allowed);
@@ -109,7 +114,10 @@ fn change_policy(
     new.policy = change.over(&old.policy).map_err(wrong_input)?;
     let policies: BTreeMap<_, _> = (state.groups.values())
         .map(|group| {
-            (group.uuid, [&old.policy, &new.policy].map(|it| group.settings.policy.limits_over(it)))
+            (
+                group.uuid,
+                [&old.policy, &new.policy].map(|policy| group.settings.policy.limits_over(policy)),
+            )
         })
         .collect();
     let instances = state.instances.values().filter_map(|instance| {

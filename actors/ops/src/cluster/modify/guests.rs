@@ -21,20 +21,23 @@ pub(super) fn private_defaults(
     new: &Cluster,
 ) -> Result<Vec<ConfigDelta>, Fault> {
     let mut deltas = Vec::new();
-    let mut all = state.os_private.clone();
+    let mut private_by_os = state.os_private.clone();
     for (os, changes) in op.osparams_private_cluster.iter().flatten() {
         super::settings::check_os_name("osparams_private_cluster", os)?;
-        if let Some(name) = changes.names().find(|it| image_of(os).is_some() || *it == OS_IMAGE) {
+        if let Some(name) = changes.names().find(|name| image_of(os).is_some() || *name == OS_IMAGE)
+        {
             return Err(not_hidden(name));
         }
         let old = state.os_private.get(os).cloned().unwrap_or_default();
         let parameters = old.with(changes).without_value(PARAMETER_DEFAULT);
-        all.insert(os.clone(), parameters.clone());
+        private_by_os.insert(os.clone(), parameters.clone());
         deltas.push(ConfigDelta::OsPrivate { os: os.clone(), parameters });
     }
-    for (os, private) in &all {
-        let public = new.settings.os.parameters.iter().filter(|it| whole(it.0) == whole(os));
-        if let Some(name) = public.flat_map(|it| it.1.keys()).find(|name| private.contains(name)) {
+    for (os, private) in &private_by_os {
+        let public =
+            new.settings.os.parameters.iter().filter(|(other_os, _)| whole(other_os) == whole(os));
+        let mut public_names = public.flat_map(|(_, parameters)| parameters.keys());
+        if let Some(name) = public_names.find(|name| private.contains(name)) {
             return Err(wrong_input(format!(
                 "parameter {name} of OS {os} cannot have both a public and a private default; \
                  remove one with {name}=default"
@@ -66,23 +69,25 @@ pub(super) fn communication(
     state: &ClusterState,
     new: &mut Cluster,
 ) -> Result<Option<ConfigDelta>, Fault> {
-    let Some(given) = &op.instance_communication_network else { return Ok(None) };
+    let Some(requested) = &op.instance_communication_network else { return Ok(None) };
     new.settings.communication_network = None;
-    if given.is_empty() {
+    if requested.is_empty() {
         return Ok(None);
     }
-    let refuse = |why: String| wrong_input(format!("instance_communication_network: {why}"));
-    let name = given.parse::<NetworkName>().map_err(|error| refuse(error.to_string()))?;
+    let refuse = |reason: String| wrong_input(format!("instance_communication_network: {reason}"));
+    let name = requested.parse::<NetworkName>().map_err(|error| refuse(error.to_string()))?;
     new.settings.communication_network = Some(name.clone());
-    let known = state.find_network(&name).ok();
+    let existing = state.find_network(&name).ok();
     let is_link_local = |range: String| range.starts_with("169.254.");
-    if known.is_some_and(|it| !it.subnet.is_some_and(|it| is_link_local(it.to_string()))) {
+    if existing.is_some_and(|network| {
+        !network.subnet.is_some_and(|subnet| is_link_local(subnet.to_string()))
+    }) {
         return Err(refuse(format!("network {name} exists, but is not within 169.254.0.0/16")));
     }
     let mut ops =
-        Vec::from_iter(known.is_none().then(|| OpRequest::from(network_add(name.clone()))));
+        Vec::from_iter(existing.is_none().then(|| OpRequest::from(network_add(name.clone()))));
     for group in state.groups.values() {
-        match known.and_then(|network| group.networks.get(&network.uuid)) {
+        match existing.and_then(|network| group.networks.get(&network.uuid)) {
             Some(params) if params.mode == NicMode::Routed => {}
             Some(_) => return Err(refuse(format!("{name} is not routed in group {}", group.name))),
             None => ops.push(OpRequest::from(NetworkConnect {

@@ -16,7 +16,10 @@ fn new_pools<'a>(
     old: &'a Cluster,
     new: &'a Cluster,
 ) -> impl Iterator<Item = (DiskTemplate, &'a str)> {
-    let stored = new.enabled_disk_templates.iter().filter(|it| it.rules().kind != DiskKind::Record);
+    let stored = new
+        .enabled_disk_templates
+        .iter()
+        .filter(|template| template.rules().kind != DiskKind::Record);
     stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
         !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
     })
@@ -28,11 +31,11 @@ pub(super) fn queries(
     new: &Cluster,
 ) -> Vec<(NodeUuid, FactQuery)> {
     let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
-    let of_nodes = pools.flat_map(|(template, pool)| {
+    let node_queries = pools.flat_map(|(template, pool)| {
         let queries = [Question::storage_room(template, pool).into(), FactQuery::Node];
         hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
     });
-    of_nodes.collect()
+    node_queries.collect()
 }
 
 /// Checks that `node` lists `directory`. A node reports free space only for the directories that
@@ -56,20 +59,25 @@ pub(super) fn check(
     old: &Cluster,
     new: &Cluster,
 ) -> Result<Vec<String>, Fault> {
-    let unused = |field: &str, uses: &dyn Fn(&Instance) -> bool| {
+    let check_unused = |field: &str, uses: &dyn Fn(&Instance) -> bool| {
         let users = state.instances.values().filter(|instance| uses(instance));
-        some_names(users.map(|instance| &instance.name)).map_or(Ok(()), |names| {
-            Err(wrong_state(format!(
+        match some_names(users.map(|instance| &instance.name)) {
+            Some(names) => Err(wrong_state(format!(
                 "{field}: these instances use what would be disabled: {names}"
-            )))
-        })
+            ))),
+            None => Ok(()),
+        }
     };
     if new.enabled_hypervisors != old.enabled_hypervisors {
-        unused("enabled_hypervisors", &|it| !new.enabled_hypervisors.contains(&it.hypervisor()))?;
+        check_unused("enabled_hypervisors", &|instance| {
+            !new.enabled_hypervisors.contains(&instance.hypervisor())
+        })?;
     }
     if new.enabled_disk_templates != old.enabled_disk_templates {
         let enabled = &new.enabled_disk_templates;
-        unused("enabled_disk_templates", &|it| !enabled.contains(&it.disk_template))?;
+        check_unused("enabled_disk_templates", &|instance| {
+            !enabled.contains(&instance.disk_template)
+        })?;
     }
     let mut warnings = Vec::new();
     for (template, pool) in new_pools(old, new) {
@@ -77,9 +85,9 @@ pub(super) fn check(
             let what = if template.is_files() { "directory" } else { "volume group (--vg-name)" };
             return Err(wrong_input(format!("disk template {template} needs a {what}")));
         }
-        let question = Question::storage_room(template, pool);
+        let query = Question::storage_room(template, pool);
         for node in hosts(state) {
-            match (need(facts, node, &question), facts.get(node.uuid, question.query())) {
+            match (need(facts, node, &query), facts.get(node.uuid, query.query())) {
                 (Ok(_), _) if template.is_files() && pool != (template.rules().pool)(old) => {
                     check_listed(facts, node, pool)?;
                 }

@@ -14,50 +14,51 @@ use crate::samples::{auto_failover, create, create_mirrored, failover, pool_of, 
 // covers: O12 P31
 #[test]
 fn a_pool_has_at_least_one_candidate() {
-    let refused = |op: ClusterSetParams| crate::arguments(&op.into()).expect_err("refused").message;
-    assert_eq!(refused(ClusterSetParams::default()), "Please pass at least one modification");
-    assert!(refused(pool_of(0)).starts_with("candidate_pool_size is 0"));
+    let error_message =
+        |op: ClusterSetParams| crate::arguments(&op.into()).expect_err("refused").message;
+    assert_eq!(error_message(ClusterSetParams::default()), "Please pass at least one modification");
+    assert!(error_message(pool_of(0)).starts_with("candidate_pool_size is 0"));
     assert_eq!(crate::arguments(&pool_of(1).into()), Ok(()));
 }
 
 // covers: O12 P31 P32
 #[test]
 fn a_larger_pool_is_filled_at_once() {
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     let locks = [
         "cluster/BGL Hold(Shared)",
         "cluster/settings Hold(Exclusive)",
         "node/[lockset] Hold(Exclusive)",
     ];
-    assert_eq!(rig.locks(pool_of(2)), [locks]);
+    assert_eq!(fixture.locks(pool_of(2)), [locks]);
     let op = pool_of(2).into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    let says = " - INFO: Promoted nodes to master candidate role: node2";
-    assert_eq!(steps[0].says.as_deref(), Some(says));
-    rig.run(pool_of(2));
-    let candidates = rig.state.nodes.values().filter(|node| node.master_candidate);
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    let message = " - INFO: Promoted nodes to master candidate role: node2";
+    assert_eq!(steps[0].says.as_deref(), Some(message));
+    fixture.run(pool_of(2));
+    let candidates = fixture.state.nodes.values().filter(|node| node.master_candidate);
     let names: Vec<&str> = candidates.map(|node| node.name.as_str()).collect();
     assert_eq!(names, ["node1", "node2"]);
-    assert_eq!(rig.state.cluster.as_ref().expect("there is one").candidate_pool_size, 2);
+    assert_eq!(fixture.state.cluster.as_ref().expect("there is one").candidate_pool_size, 2);
 }
 
 // covers: O12 P31
 #[test]
-fn a_smaller_pool_is_left_as_it_is() {
-    let mut rig = Rig::new();
-    rig.run(pool_of(3));
+fn shrinking_the_pool_demotes_no_node() {
+    let mut fixture = Rig::new();
+    fixture.run(pool_of(3));
     let op = pool_of(1).into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    let says = " - INFO: Note: more nodes are candidates (3) than desired (1)";
-    assert_eq!((steps.len(), steps[0].says.as_deref()), (1, Some(says)));
-    rig.run(pool_of(1));
-    assert!(rig.state.nodes.values().all(|node| node.master_candidate));
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    let message = " - INFO: Note: more nodes are candidates (3) than desired (1)";
+    assert_eq!((steps.len(), steps[0].says.as_deref()), (1, Some(message)));
+    fixture.run(pool_of(1));
+    assert!(fixture.state.nodes.values().all(|node| node.master_candidate));
 }
 
 // covers: O12 X150
 #[test]
-fn another_allocator_is_kept_with_its_parameters() {
-    let mut rig = Rig::new();
+fn the_default_allocator_is_stored_with_its_parameters() {
+    let mut fixture = Rig::new();
     let params = BTreeMap::from([("rack".to_owned(), "7".to_owned())]);
     let op = |name: &str| ClusterSetParams {
         default_iallocator: Some(name.to_owned()),
@@ -67,8 +68,8 @@ fn another_allocator_is_kept_with_its_parameters() {
     let fault = crate::arguments(&op("/bin/ours").into()).expect_err("a path");
     assert!(fault.message.starts_with("default_iallocator \"/bin/ours\""), "{fault:?}");
     for name in ["ours", ""] {
-        rig.run(op(name));
-        let settings = &rig.state.cluster.as_ref().expect("there is one").settings;
+        fixture.run(op(name));
+        let settings = &fixture.state.cluster.as_ref().expect("there is one").settings;
         assert_eq!(settings.default_iallocator, name);
         assert_eq!(settings.default_iallocator_params, params);
     }
@@ -76,7 +77,7 @@ fn another_allocator_is_kept_with_its_parameters() {
 
 // covers: O12 Q28
 #[test]
-fn the_numbers_of_jobs_change_one_by_one_and_are_at_least_1() {
+fn job_limits_change_independently_and_are_at_least_1() {
     let running = |jobs| ClusterSetParams { max_running_jobs: jobs, ..Default::default() };
     let tracked = |jobs| ClusterSetParams { max_tracked_jobs: jobs, ..Default::default() };
     for (op, field) in
@@ -85,66 +86,66 @@ fn the_numbers_of_jobs_change_one_by_one_and_are_at_least_1() {
         let fault = crate::arguments(&op.into()).expect_err("refused");
         assert_eq!(fault.message, format!("{field} is 0, it must be at least 1"));
     }
-    let mut rig = Rig::new();
-    let jobs = |rig: &Rig| {
-        let cluster = rig.state.cluster.as_ref().expect("there is one");
+    let mut fixture = Rig::new();
+    let jobs = |fixture: &Rig| {
+        let cluster = fixture.state.cluster.as_ref().expect("there is one");
         (cluster.max_running_jobs, cluster.max_tracked_jobs)
     };
-    let (_, unchanged) = jobs(&rig);
-    rig.run(running(Some(1)));
-    assert_eq!(jobs(&rig), (1, unchanged));
-    rig.run(tracked(Some(7)));
-    assert_eq!(jobs(&rig), (1, 7));
+    let (_, unchanged) = jobs(&fixture);
+    fixture.run(running(Some(1)));
+    assert_eq!(jobs(&fixture), (1, unchanged));
+    fixture.run(tracked(Some(7)));
+    assert_eq!(jobs(&fixture), (1, 7));
 }
 
 // covers: O12
 #[test]
-fn what_has_changed_meanwhile_is_not_overwritten() {
-    let mut rig = Rig::new();
+fn a_concurrent_change_is_not_overwritten() {
+    let mut fixture = Rig::new();
     let op = pool_of(2).into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    rig.run(pool_of(3));
-    let fault = rig.act(&steps[0].act).expect_err("another serial");
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    fixture.run(pool_of(3));
+    let fault = fixture.act(&steps[0].act).expect_err("another serial");
     assert_eq!((fault.code, fault.retryable), (FaultCode::WrongState, true));
-    assert!(rig.state.nodes[&node_id(3)].master_candidate, "{}", node_name(3));
+    assert!(fixture.state.nodes[&node_id(3)].master_candidate, "{}", node_name(3));
 }
 
 #[test]
-fn instances_leave_dead_machines_only_where_death_can_be_proven() {
-    let refused = |rig: &Rig| rig.refusal(auto_failover(true)).1;
-    assert!(refused(&Rig::alone()).contains("needs three nodes in use"));
-    assert!(refused(&Rig::new()).contains("no node has an oob_program"));
-    let mut rig = with_helper();
-    rig.run(create_mirrored());
-    rig.change_node(3, |node| {
+fn auto_failover_needs_three_nodes_and_an_oob_program() {
+    let error_message = |fixture: &Rig| fixture.refusal(auto_failover(true)).1;
+    assert!(error_message(&Rig::alone()).contains("needs three nodes in use"));
+    assert!(error_message(&Rig::new()).contains("no node has an oob_program"));
+    let mut fixture = with_helper();
+    fixture.run(create_mirrored());
+    fixture.change_node(3, |node| {
         node.ndparams.oob_program = Some("!".into());
     });
-    let lines = |rig: &Rig| {
+    let lines = |fixture: &Rig| {
         let op = auto_failover(true).into();
-        let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
+        let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
         steps[0].says.clone()
     };
-    assert_eq!(lines(&rig), None, "it is on node 2");
-    rig.run(failover());
+    assert_eq!(lines(&fixture), None, "it is on node 2");
+    fixture.run(failover());
     let text = " - WARNING: instance web1 will not fail over if its node dies: Gantry cannot \
                 confirm that node node3 is dead: it has no oob_program";
-    assert_eq!(lines(&rig).as_deref(), Some(text));
-    let candidates = rig.state.pool_without(&Default::default()).now;
-    rig.run(auto_failover(true));
-    let cluster = rig.state.cluster.clone().expect("there is one");
+    assert_eq!(lines(&fixture).as_deref(), Some(text));
+    let candidates = fixture.state.pool_without(&Default::default()).now;
+    fixture.run(auto_failover(true));
+    let cluster = fixture.state.cluster.clone().expect("there is one");
     assert!(cluster.settings.auto_failover);
-    let now = rig.state.pool_without(&Default::default()).now;
+    let now = fixture.state.pool_without(&Default::default()).now;
     assert_eq!(now, candidates, "the pool is left alone");
-    rig.run(auto_failover(false));
-    assert!(!rig.state.cluster.as_ref().expect("there is one").settings.auto_failover);
+    fixture.run(auto_failover(false));
+    assert!(!fixture.state.cluster.as_ref().expect("there is one").settings.auto_failover);
 }
 
 // covers: O12
 #[test]
-fn defaults_and_the_policy_change_where_something_is_said() {
-    let mut rig = Rig::new();
-    rig.run(create());
-    let before = rig.state.cluster.as_ref().expect("there is one").clone();
+fn only_the_specified_defaults_and_policy_values_change() {
+    let mut fixture = Rig::new();
+    fixture.run(create());
+    let before = fixture.state.cluster.as_ref().expect("there is one").clone();
     let kvm = KvmOverrides::default();
     let hvparams = DefaultsChange { kvm: Some(kvm), ..DefaultsChange::default() };
     let std = BTreeMap::from([("disk-size".to_owned(), 2048)]);
@@ -155,8 +156,8 @@ fn defaults_and_the_policy_change_where_something_is_said() {
         ipolicy: Some(PolicyChange { std, ..PolicyChange::default() }),
         ..ClusterSetParams::default()
     };
-    rig.run(op);
-    let cluster = rig.state.cluster.as_ref().expect("there is one");
+    fixture.run(op);
+    let cluster = fixture.state.cluster.as_ref().expect("there is one");
     assert_eq!(cluster.hvparams, before.hvparams);
     assert_eq!((cluster.beparams.vcpus, cluster.beparams.maxmem), (2, before.beparams.maxmem));
     assert_eq!(
@@ -171,32 +172,33 @@ fn defaults_and_the_policy_change_where_something_is_said() {
 
 // covers: O12
 #[test]
-fn defaults_that_an_instance_could_not_have_are_refused() {
-    let mut rig = Rig::new();
-    rig.run(InstanceCreate { nics: vec![NicRequest::default()], ..create() });
-    let refused = |op: ClusterSetParams| rig.check(&op.into()).expect_err("refused").message;
+fn defaults_that_would_make_an_instance_invalid_are_refused() {
+    let mut fixture = Rig::new();
+    fixture.run(InstanceCreate { nics: vec![NicRequest::default()], ..create() });
+    let error_message =
+        |op: ClusterSetParams| fixture.check(&op.into()).expect_err("refused").message;
     let routed = NicOverrides { mode: Some(NicMode::Routed), ..NicOverrides::default() };
-    let text = refused(ClusterSetParams { nicparams: Some(routed), ..Default::default() });
+    let text = error_message(ClusterSetParams { nicparams: Some(routed), ..Default::default() });
     assert!(text.starts_with("Cannot apply the change: interface 0 of instance"), "{text}");
     let none = BackendOverrides { vcpus: Some(0), ..BackendOverrides::default() };
-    let text = refused(ClusterSetParams { beparams: Some(none), ..Default::default() });
+    let text = error_message(ClusterSetParams { beparams: Some(none), ..Default::default() });
     assert_eq!(text, "backend parameter vcpus must not be 0");
 }
 
 // covers: O12 P4
 #[test]
-fn instances_that_a_new_policy_forbids_stay_and_are_named() {
-    let mut rig = Rig::new();
-    rig.run(create());
+fn instances_that_violate_a_new_policy_cause_a_warning() {
+    let mut fixture = Rig::new();
+    fixture.run(create());
     let std = ["cpu-count", "disk-count", "disk-size", "memory-size", "nic-count", "spindle-use"];
     let bounds = SpecBounds { min: SpecBounds::default().max, max: SpecBounds::default().max };
     let std = std.map(|name| (name.to_owned(), bounds.max.get(name).expect("known")));
     let ipolicy =
         PolicyChange { minmax: Some(vec![bounds]), std: std.into(), ..Default::default() };
     let op = ClusterSetParams { ipolicy: Some(ipolicy), ..ClusterSetParams::default() }.into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    let says = steps[0].says.as_deref().expect("a warning");
-    assert!(says.starts_with(" - WARNING: After the ipolicy change the following"), "{says}");
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    let message = steps[0].says.as_deref().expect("a warning");
+    assert!(message.starts_with(" - WARNING: After the ipolicy change the following"), "{message}");
 }
 
 // covers: O12 X150
@@ -209,21 +211,21 @@ fn an_allocator_that_the_master_does_not_have_is_refused() {
 
 // covers: O12 C26
 #[test]
-fn defaults_that_no_node_can_use_are_refused_and_those_of_some_are_warned_about() {
+fn unusable_defaults_are_refused_only_if_every_node_rejects_them() {
     let kvm = KvmOverrides::default();
     let hvparams = Some(DefaultsChange { kvm: Some(kvm), ..Default::default() });
     let op = ClusterSetParams { hvparams, ..Default::default() };
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
-    rig.can_run = Fact::No { reason: "there is no kernel /boot/none".into() };
-    let (code, text) = rig.refusal(op.clone());
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    fixture.can_run = Fact::No { reason: "there is no kernel /boot/none".into() };
+    let (code, text) = fixture.refusal(op.clone());
     assert_eq!(code, FaultCode::WrongInput);
-    let beginning = "hvparams: no node can use these values: node node1: there is no kernel";
-    assert!(text.starts_with(beginning), "{text}");
-    rig.silent.insert(node_id(3));
+    let prefix = "hvparams: no node can use these values: node node1: there is no kernel";
+    assert!(text.starts_with(prefix), "{text}");
+    fixture.silent.insert(node_id(3));
     let op = op.into();
-    let says = all_steps(&op, &rig.check(&op).expect("one may have it"))[0].says.clone();
-    let says = says.expect("warnings");
+    let message = all_steps(&op, &fixture.check(&op).expect("one may have it"))[0].says.clone();
+    let message = message.expect("warnings");
     let warning = " - WARNING: Guests with these defaults cannot start: node node1: there is no";
-    assert!(says.starts_with(warning), "{says}");
+    assert!(message.starts_with(warning), "{message}");
 }

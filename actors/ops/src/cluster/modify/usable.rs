@@ -24,13 +24,15 @@ const MEMORY: MiB = MiB(64);
 /// Returns the queries that the nodes must answer for [`check`].
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
     let guest = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster));
-    let of_nodes = guest.into_iter().flat_map(|guest| {
+    let node_queries = guest.into_iter().flat_map(|guest| {
         hosts(state).map(move |node| (node.uuid, Question::can_run(guest.clone()).into()))
     });
-    let allocator =
-        allocator_question(op).and_then(|question| Some((state.master?, question.into())));
+    let allocator = allocator_question(op).and_then(|query| Some((state.master?, query.into())));
     let definitions = state.master.filter(|_| sets_os_defaults(op));
-    of_nodes.chain(allocator).chain(definitions.map(|it| (it, FactQuery::OsDefinitions))).collect()
+    node_queries
+        .chain(allocator)
+        .chain(definitions.map(|master| (master, FactQuery::OsDefinitions)))
+        .collect()
 }
 
 fn sets_os_defaults(op: &ClusterSetParams) -> bool {
@@ -45,8 +47,8 @@ pub(super) fn check(
     facts: &Facts,
 ) -> Result<Vec<String>, Fault> {
     let master = state.master.and_then(|master| state.nodes.get(&master));
-    if let (Some(question), Some(master)) = (allocator_question(op), master) {
-        need(facts, master, &question)?;
+    if let (Some(query), Some(master)) = (allocator_question(op), master) {
+        need(facts, master, &query)?;
     }
     if let Some(master) = master.filter(|_| sets_os_defaults(op)) {
         os::check_defaults(op, need(facts, master, &Question::os_definitions())?)?;
@@ -54,20 +56,20 @@ pub(super) fn check(
     let Some(guest) = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster)) else {
         return Ok(Vec::new());
     };
-    let question = Question::can_run(guest);
+    let query = Question::can_run(guest);
     let mut reasons = Vec::new();
     let mut n_hosts = 0;
-    let mut n_refusals = 0;
+    let mut n_rejections = 0;
     for node in hosts(state) {
         n_hosts += 1;
-        if let Err(fault) = need(facts, node, &question) {
-            let answer = facts.get(node.uuid, question.query());
-            n_refusals += usize::from(matches!(answer, Some(Fact::No { .. })));
+        if let Err(fault) = need(facts, node, &query) {
+            let answer = facts.get(node.uuid, query.query());
+            n_rejections += usize::from(matches!(answer, Some(Fact::No { .. })));
             reasons.push(fault.message);
         }
     }
     // NIC defaults alone only cause warnings: a bridge is often created after it is configured.
-    if n_hosts > 0 && n_refusals == n_hosts && op.hvparams.is_some() {
+    if n_hosts > 0 && n_rejections == n_hosts && op.hvparams.is_some() {
         let text = format!("hvparams: no node can use these values: {}", reasons.join("; "));
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
@@ -103,8 +105,9 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     {
         return None;
     }
-    let mut kvm =
-        change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm;
+    let mut kvm = change
+        .map_or_else(|| cluster.hvparams.clone(), |change| change.over(&cluster.hvparams))
+        .kvm;
     // NICs belong to instances, so a network boot default must not fail for lack of one.
     if nic.is_none() && kvm.boot_order == BootDevice::Network {
         kvm.boot_order = BootDevice::Disk;

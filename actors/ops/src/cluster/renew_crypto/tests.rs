@@ -14,9 +14,9 @@ use crate::rig::{Rig, node_id};
 use crate::samples::{renew_authority, renew_nodes};
 
 /// Runs all steps of `op`. Calls to the `unreachable` nodes fail.
-fn run_without(rig: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUuid]) {
+fn run_without(fixture: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUuid]) {
     let op = OpCode::from(op);
-    let plan = rig.check(&op).expect("it is not refused");
+    let plan = fixture.check(&op).expect("it is not refused");
     let mut journal: Vec<StepRecord> = Vec::new();
     loop {
         assert_eq!(crate::replay(&op, &plan, &journal), Ok(()));
@@ -28,7 +28,7 @@ fn run_without(rig: &mut Rig, op: ClusterRenewCrypto, unreachable: &[NodeUuid]) 
             assert!(step.may_fail, "{} must not fail the job", step.name);
             StepResult::Failed(Fault::new(FaultCode::NotDelivered, "no answer"))
         } else {
-            rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
+            fixture.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
             StepResult::Done(Default::default())
         };
         journal.push(StepRecord { step: *step, result: Some(result), undone: None });
@@ -39,62 +39,68 @@ fn certified(authority: &str, numbers: &[u8]) -> BTreeMap<NodeUuid, String> {
     numbers.iter().map(|number| (node_id(*number), authority.to_owned())).collect()
 }
 
-fn pending(rig: &Rig) -> BTreeSet<NodeUuid> {
-    rig.state.trust.retiring.as_ref().map(|r| r.pending.clone()).unwrap_or_default()
+fn pending(fixture: &Rig) -> BTreeSet<NodeUuid> {
+    fixture
+        .state
+        .trust
+        .retiring
+        .as_ref()
+        .map(|retiring| retiring.pending.clone())
+        .unwrap_or_default()
 }
 
 // covers: O16 T25
 #[test]
-fn with_a_new_authority_everybody_gets_a_certificate_of_it() {
-    let mut rig = Rig::with_authority();
-    run_without(&mut rig, renew_authority(), &[]);
-    assert_eq!(rig.nodes.certified, certified("new", &[1, 2, 3]));
-    assert!(rig.nodes.believed.values().all(|bundle| bundle == "<new>"), "{:?}", rig.nodes);
-    assert_eq!(rig.state.trust.bundle(), "<new>");
-    assert_eq!(rig.state.trust.retiring, None);
-    assert_eq!(rig.state.secrets.len(), 1, "the old key is erased");
+fn every_node_gets_a_certificate_from_the_new_ca() {
+    let mut fixture = Rig::with_authority();
+    run_without(&mut fixture, renew_authority(), &[]);
+    assert_eq!(fixture.nodes.certified, certified("new", &[1, 2, 3]));
+    assert!(fixture.nodes.believed.values().all(|bundle| bundle == "<new>"), "{:?}", fixture.nodes);
+    assert_eq!(fixture.state.trust.bundle(), "<new>");
+    assert_eq!(fixture.state.trust.retiring, None);
+    assert_eq!(fixture.state.secrets.len(), 1, "the old key is erased");
 }
 
 // covers: O16 P65
 #[test]
-fn without_one_only_certificates_are_renewed() {
-    let mut rig = Rig::with_authority();
-    let before = rig.state.trust.clone();
-    run_without(&mut rig, renew_nodes(), &[node_id(3)]);
-    assert_eq!(rig.nodes.certified, certified("old", &[1, 2]));
-    assert_eq!(rig.state.trust, before);
+fn without_a_new_ca_only_certificates_are_renewed() {
+    let mut fixture = Rig::with_authority();
+    let before = fixture.state.trust.clone();
+    run_without(&mut fixture, renew_nodes(), &[node_id(3)]);
+    assert_eq!(fixture.nodes.certified, certified("old", &[1, 2]));
+    assert_eq!(fixture.state.trust, before);
 }
 
 // covers: K14
 #[test]
-fn who_cannot_be_reached_or_is_offline_is_pending() {
-    let mut rig = Rig::with_authority();
-    rig.change_node(2, |node| node.offline = true);
-    run_without(&mut rig, renew_authority(), &[node_id(3)]);
-    assert_eq!(pending(&rig), BTreeSet::from([node_id(2), node_id(3)]));
-    assert_eq!(rig.nodes.certified, certified("new", &[1]));
-    let believed = |number| rig.nodes.believed[&node_id(number)].as_str();
-    assert_eq!([believed(1), believed(2), believed(3)], ["<new>", "<old>", "<old>"]);
+fn unreachable_and_offline_nodes_stay_pending() {
+    let mut fixture = Rig::with_authority();
+    fixture.change_node(2, |node| node.offline = true);
+    run_without(&mut fixture, renew_authority(), &[node_id(3)]);
+    assert_eq!(pending(&fixture), BTreeSet::from([node_id(2), node_id(3)]));
+    assert_eq!(fixture.nodes.certified, certified("new", &[1]));
+    let trusted = |number| fixture.nodes.believed[&node_id(number)].as_str();
+    assert_eq!([trusted(1), trusted(2), trusted(3)], ["<new>", "<old>", "<old>"]);
 }
 
 #[test]
-fn another_rotation_waits_for_who_is_pending() {
-    let mut rig = Rig::with_authority();
-    run_without(&mut rig, renew_authority(), &[node_id(3)]);
-    let (code, text) = rig.refusal(renew_authority());
+fn another_rotation_is_refused_while_nodes_are_pending() {
+    let mut fixture = Rig::with_authority();
+    run_without(&mut fixture, renew_authority(), &[node_id(3)]);
+    let (code, text) = fixture.refusal(renew_authority());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.ends_with("start or remove them first: node3"), "{text}");
     // Node certificates can still be renewed with the current CA.
-    run_without(&mut rig, renew_nodes(), &[]);
+    run_without(&mut fixture, renew_nodes(), &[]);
 }
 
 #[test]
-fn a_rotation_that_fails_before_the_end_of_the_old_authority_leaves_it_signing() {
+fn a_rotation_that_fails_before_retiring_the_old_ca_is_rolled_back() {
     let before = Rig::with_authority();
     let op = OpCode::from(renew_authority());
     let plan = before.check(&op).expect("it is not refused");
     let steps = crate::rig::all_steps(&op, &plan);
-    let retires = |act: &Act| match act {
+    let retires = |action: &Act| match action {
         Act::Config(deltas) => deltas.iter().any(|delta| {
             matches!(delta, ConfigDelta::Trust(change)
                 if matches!(**change, TrustChange::AuthorityRetire { .. }))
@@ -103,18 +109,18 @@ fn a_rotation_that_fails_before_the_end_of_the_old_authority_leaves_it_signing()
     };
     let end = steps.iter().position(|step| retires(&step.act)).expect("it ends");
     for failing in 1..=end {
-        let mut rig = before.clone();
+        let mut fixture = before.clone();
         for step in &steps[..failing] {
-            rig.act(&step.act).expect("it can be done");
+            fixture.act(&step.act).expect("it can be done");
         }
         for undo in steps[..failing].iter().rev().filter_map(|step| step.undo.as_ref()) {
-            rig.act(undo).expect("it can be taken back");
+            fixture.act(undo).expect("it can be rolled back");
         }
-        assert_eq!(rig.state.trust, before.state.trust, "{}", steps[failing].name);
-        assert_eq!(rig.state.secrets, before.state.secrets);
-        assert_eq!(rig.nodes.believed, before.nodes.believed);
+        assert_eq!(fixture.state.trust, before.state.trust, "{}", steps[failing].name);
+        assert_eq!(fixture.state.secrets, before.state.secrets);
+        assert_eq!(fixture.nodes.believed, before.nodes.believed);
     }
-    assert!(steps[end..].iter().all(|step| step.undo.is_none()), "nothing comes back after it");
+    assert!(steps[end..].iter().all(|step| step.undo.is_none()), "no later step has an undo");
 }
 
 // covers: O16 P64
@@ -135,9 +141,9 @@ fn ssh_keys_are_refused_with_the_reason() {
 
 // covers: O16
 #[test]
-fn all_nodes_are_held() {
-    let rig = Rig::with_authority();
-    let [stage] = rig.locks(renew_nodes()).try_into().expect("one stage");
+fn all_nodes_are_locked() {
+    let fixture = Rig::with_authority();
+    let [stage] = fixture.locks(renew_nodes()).try_into().expect("one stage");
     let held: Vec<String> = (1..4).map(|n| format!("node/node{n} Hold(Exclusive)")).collect();
     assert_eq!(stage[1..], held);
 }

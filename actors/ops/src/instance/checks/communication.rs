@@ -29,9 +29,9 @@ pub(crate) fn request(state: &ClusterState, name: &InstanceName) -> Result<NicRe
 }
 
 /// Returns the lock of the communication network, if `is_needed` and the network exists.
-pub(crate) fn lock(state: &ClusterState, is_named: bool) -> Option<(LockName, LockMode)> {
+pub(crate) fn lock(state: &ClusterState, is_needed: bool) -> Option<(LockName, LockMode)> {
     let name = state.cluster.as_ref()?.settings.communication_network.as_ref();
-    let network = state.find_network(name.filter(|_| is_named)?).ok()?;
+    let network = state.find_network(name.filter(|_| is_needed)?).ok()?;
     Some((LockName::network(network.uuid), LockMode::Exclusive))
 }
 
@@ -47,14 +47,15 @@ pub(crate) fn check_hypervisor(kind: HypervisorKind) -> Result<(), Fault> {
 pub(crate) fn change(
     state: &ClusterState,
     instance: &Instance,
-    is_wanted: bool,
+    enable: bool,
 ) -> Result<Option<DeviceChange<NicRequest>>, Fault> {
-    let (action, device, values) = match instance.nics.iter().find(|it| it.is_for_communication()) {
-        None if is_wanted => {
+    let (action, device, values) = match instance.nics.iter().find(|nic| nic.is_for_communication())
+    {
+        None if enable => {
             check_hypervisor(instance.hypervisor())?;
             (DeviceAction::Add, DeviceRef::Index(-1), request(state, &instance.name)?)
         }
-        Some(nic) if !is_wanted => {
+        Some(nic) if !enable => {
             (DeviceAction::Remove, DeviceRef::Name(nic.uuid.to_string()), NicRequest::default())
         }
         _ => return Ok(None),

@@ -36,9 +36,14 @@ impl NameCheck<'_> {
 
     /// Checks the answer of whichever node was queried, because the master may have changed since.
     pub(crate) fn check(state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
-        let asked = facts.answers.iter().find(|(_, it, _)| matches!(it, FactQuery::Host { .. }));
-        let asked = asked.and_then(|(node, _, fact)| Some((state.nodes.get(node)?, fact)));
-        asked.map_or(Ok(()), |(node, fact)| given(Some(fact), node).map(drop))
+        let answer =
+            facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::Host { .. }));
+        if let Some((node, _, fact)) = answer
+            && let Some(node) = state.nodes.get(node)
+        {
+            given(Some(fact), node)?;
+        }
+        Ok(())
     }
 }
 
@@ -76,11 +81,11 @@ mod tests {
     // covers: C221
     #[test]
     fn an_interface_can_get_the_address_of_the_name() {
-        let mut rig = Rig::new();
+        let mut fixture = Rig::new();
         let op = with_nics(create(), json!([{ "ip": "auto" }]));
-        assert!(rig.refusal(op.clone()).1.contains("needs a new instance with a name check"));
-        rig.run(InstanceCreate { name_check: true, ..op });
-        let instance = rig.state.instances.values().next().expect("created");
+        assert!(fixture.refusal(op.clone()).1.contains("needs a new instance with a name check"));
+        fixture.run(InstanceCreate { name_check: true, ..op });
+        let instance = fixture.state.instances.values().next().expect("created");
         assert_eq!(instance.nics[0].ip, Some([192, 0, 2, 99].into()));
     }
 }

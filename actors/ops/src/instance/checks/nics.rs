@@ -24,8 +24,8 @@ const MAC_ATTEMPTS: u32 = 64;
 const NO_NAME: &str = "none";
 
 /// Returns a device's new name: `requested` if set, otherwise `old`.
-pub(crate) fn device_name(given: Option<&String>, old: Option<&String>) -> Option<String> {
-    given.or(old).filter(|name| !name.eq_ignore_ascii_case(NO_NAME)).cloned()
+pub(crate) fn device_name(requested: Option<&String>, old: Option<&String>) -> Option<String> {
+    requested.or(old).filter(|name| !name.eq_ignore_ascii_case(NO_NAME)).cloned()
 }
 
 /// Prefixes a fault's message with the NIC that it concerns.
@@ -58,12 +58,12 @@ pub(crate) fn network_locks<'a>(
 pub(crate) fn address_locks<'a>(
     requests: impl Iterator<Item = &'a NicRequest>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    let all = requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
+    let locks = requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
         (Some(IpChoice::Address(ip)), None) => Some((LockName::address(ip), LockMode::Exclusive)),
         _ => None,
     });
-    let mut all = all.filter(|(name, _)| *name != any_address()).peekable();
-    all.peek().map(|_| (any_address(), LockMode::Shared)).into_iter().chain(all)
+    let mut locks = locks.filter(|(name, _)| *name != any_address()).peekable();
+    locks.peek().map(|_| (any_address(), LockMode::Shared)).into_iter().chain(locks)
 }
 
 /// Returns the lock that stands for all addresses. An import holds it exclusively until it has read
@@ -96,7 +96,8 @@ impl Wiring<'_> {
     /// `number` must differ for each request of an opcode, because new IDs are derived from it.
     pub(crate) fn nic(
         &self,
-        (number, request): (usize, &NicRequest),
+        number: usize,
+        request: &NicRequest,
         old: Option<&Nic>,
         others: &[Nic],
     ) -> Result<Nic, Fault> {
@@ -115,7 +116,7 @@ impl Wiring<'_> {
         };
         let mac = match old.filter(|_| request.mac.is_none()) {
             Some(old) => old.mac.clone(),
-            None => self.mac((number, request), network, others)?,
+            None => self.mac(number, request, network, others)?,
         };
         let name = device_name(request.name.as_ref(), old.and_then(|old| old.name.as_ref()));
         if name.is_some() && others.iter().any(|other| other.name == name) {
@@ -123,7 +124,7 @@ impl Wiring<'_> {
         }
         let new_id = || NicUuid(guest::derived(self.facts, &format!("nic {number}"), 0));
         let uuid = old.map_or_else(new_id, |old| old.uuid);
-        let network_id = network.map(|n| n.uuid);
+        let network_id = network.map(|network| network.uuid);
         let nic = Nic { uuid, mac, ip, name, network: network_id, nicparams };
         self.defaults.nic_parameters(&nic).check(ip, true).map_err(wrong_input)?;
         let is_new = old.is_none_or(|old| {
@@ -139,8 +140,8 @@ impl Wiring<'_> {
 
     fn network(&self, request: &NicRequest, old: Option<&Nic>) -> Result<Option<&Network>, Fault> {
         let network = match &request.network {
-            Some(given) => {
-                given.0.as_ref().map(|name| self.state.find_network(name)).transpose()?
+            Some(requested) => {
+                requested.0.as_ref().map(|name| self.state.find_network(name)).transpose()?
             }
             None => old.and_then(|old| self.state.networks.get(&old.network?)),
         };
@@ -163,14 +164,14 @@ impl Wiring<'_> {
     fn free_address(&self, network: Option<&Network>, others: &[Nic]) -> Result<IpAddr, Fault> {
         let network = network.ok_or_else(|| wrong_input("ip=pool needs a network"))?;
         // Nodes may have joined since the network was added.
-        let of_cluster: Vec<_> = self.state.cluster_addresses().collect();
+        let cluster_addresses: Vec<_> = self.state.cluster_addresses().collect();
         let is_free = |address: &Address| {
-            !of_cluster.contains(address)
+            !cluster_addresses.contains(address)
                 && self.state.address_owner(network.uuid, *address).is_none()
                 && !has_address(others, network, *address)
         };
-        let found = network.allocatable().addresses().find(is_free);
-        found.map(|address| address.0).ok_or_else(|| {
+        let free = network.allocatable().addresses().find(is_free);
+        free.map(|address| address.0).ok_or_else(|| {
             let text = format!("network {} has no free address", network.name);
             Fault::new(FaultCode::InsufficientResources, text)
         })
@@ -188,7 +189,7 @@ impl Wiring<'_> {
         } else if has_address(others, network, ip) {
             format!("another interface of the instance has IP address {ip}")
         } else if self.conflicts_check
-            && self.state.cluster_addresses().any(|own| own == ip)
+            && self.state.cluster_addresses().any(|address| address == ip)
             && !network.external().contains(ip)
         {
             format!(
@@ -208,18 +209,22 @@ impl Wiring<'_> {
         let Self { state, defaults, .. } = self;
         let link = defaults.nic_parameters(nic).link;
         let mut connected =
-            state.networks.values().filter(|n| defaults.connection(n.uuid).is_some());
+            state.networks.values().filter(|network| defaults.connection(network.uuid).is_some());
         let mut others = state.instances.values().filter(|other| Some(other.uuid) != self.instance);
-        let same = |other: &Nic, node| {
+        let conflicts = |other: &Nic, node| {
             other.ip == Some(ip)
-                && state.defaults_on(node).is_some_and(|it| it.nic_parameters(other).link == link)
+                && state
+                    .defaults_on(node)
+                    .is_some_and(|defaults| defaults.nic_parameters(other).link == link)
         };
         let text = if let Some(network) = connected.find(|network| network.covers(Address(ip))) {
             format!("address {ip} belongs to network {0}; add network={0}", network.name)
-        } else if let Some(other) = others.find(|it| it.nics.iter().any(|n| same(n, it.primary))) {
+        } else if let Some(other) =
+            others.find(|instance| instance.nics.iter().any(|nic| conflicts(nic, instance.primary)))
+        {
             let name = &other.name;
             format!("instance {name} already has address {ip} on link {link:?}; choose another")
-        } else if state.cluster_addresses().any(|own| own.0 == ip) {
+        } else if state.cluster_addresses().any(|address| address.0 == ip) {
             format!("address {ip} belongs to a node or the master; choose another")
         } else if state.address_owner(NO_NETWORK, Address(ip)).is_some() {
             format!("an instance that is being imported has address {ip}; choose another")
@@ -232,7 +237,8 @@ impl Wiring<'_> {
     /// Returns the requested MAC address, or generates one from a prefix and the seed in the facts.
     fn mac(
         &self,
-        (number, request): (usize, &NicRequest),
+        number: usize,
+        request: &NicRequest,
         network: Option<&Network>,
         others: &[Nic],
     ) -> Result<String, Fault> {
@@ -245,14 +251,14 @@ impl Wiring<'_> {
             let text = format!("MAC address {mac} already in use in cluster");
             return Some(mac).filter(is_free).ok_or(Fault::new(FaultCode::ResourceNotUnique, text));
         }
-        let own = network.and_then(|network| network.mac_prefix);
-        let prefix =
-            own.map_or_else(|| self.defaults.cluster.mac_prefix.clone(), |p| p.to_string());
-        let mut tried = (0..MAC_ATTEMPTS).map(|attempt| {
+        let network_prefix = network.and_then(|network| network.mac_prefix);
+        let prefix = network_prefix
+            .map_or_else(|| self.defaults.cluster.mac_prefix.clone(), |prefix| prefix.to_string());
+        let mut candidates = (0..MAC_ATTEMPTS).map(|attempt| {
             let bytes = guest::derived(self.facts, &format!("mac {number}"), attempt).into_bytes();
             format!("{prefix}:{:02x}:{:02x}:{:02x}", bytes[0], bytes[1], bytes[2])
         });
-        tried.find(is_free).ok_or_else(|| {
+        candidates.find(is_free).ok_or_else(|| {
             let text =
                 format!("no free MAC address found with prefix {prefix}: give one, or try again");
             Fault::new(FaultCode::InsufficientResources, text).retry_later()

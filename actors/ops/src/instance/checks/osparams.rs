@@ -16,14 +16,17 @@ fn refuse(text: String) -> Result<(), Fault> {
 }
 
 /// Checks a value of [`OS_IMAGE`].
-pub(crate) fn check_image(place: &str) -> Result<(), Fault> {
-    gantry_model::config::images::check_place(place)
-        .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
+pub(crate) fn check_image(location: &str) -> Result<(), Fault> {
+    gantry_model::config::images::check_place(location)
+        .or_else(|accepted| refuse(format!("{OS_IMAGE} must be {accepted}")))
 }
 
 /// Checks the new value of [`OS_IMAGE`], unless the change removes the parameter.
 pub(crate) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), Fault> {
-    changes.get(OS_IMAGE).filter(|it| *it != PARAMETER_DEFAULT).map_or(Ok(()), |it| check_image(it))
+    match changes.get(OS_IMAGE) {
+        Some(location) if location != PARAMETER_DEFAULT => check_image(location),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the private parameters after a change. A removal also counts if it is given among the

@@ -44,7 +44,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         _ if disks::adopts(op) => {
             refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
         }
-        Some(place) => check_image(place),
+        Some(location) => check_image(location),
     }
 }
 
@@ -66,17 +66,32 @@ pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
 /// Returns the OS scripts that install or import the instance. An import needs no helper guest.
 pub(super) fn scripts(
     op: &InstanceCreate,
-    known: (&ClusterState, &Facts),
-    on_node: (&Instance, &Node),
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    node: &Node,
 ) -> Result<Option<Scripts>, Fault> {
-    let times =
+    if !runs_scripts(op) {
+        return Ok(None);
+    }
+    let timeouts =
         (!is_import(op)).then_some([op.helper_startup_timeout.0, op.helper_shutdown_timeout.0]);
-    let of = || Scripts::to_install(known, on_node, &op.osparams_secret, (op.force_variant, times));
-    runs_scripts(op).then(of).transpose()
+    Scripts::to_install(
+        state,
+        facts,
+        instance,
+        node,
+        &op.osparams_secret,
+        op.force_variant,
+        timeouts,
+    )
+    .map(Some)
 }
 
 /// Returns the queries for the primary node.
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
-    let image = image(op).filter(|it| !is_download(it)).map(|path| Question::image(path).into());
+    let image = image(op)
+        .filter(|location| !is_download(location))
+        .map(|path| Question::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
 }

@@ -30,7 +30,9 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         (DiskTemplate::Diskless, 0) => {}
         (DiskTemplate::Diskless, _) => return refuse("a diskless instance takes no disks".into()),
         (template, 0) => return refuse(format!("template {template} needs a disk")),
-        (_, n) if n > DISKS_MAX => return refuse(format!("{n} disks, at most {DISKS_MAX}")),
+        (_, n_disks) if n_disks > DISKS_MAX => {
+            return refuse(format!("{n_disks} disks, at most {DISKS_MAX}"));
+        }
         _ => {}
     }
     for (idx, disk) in op.disks.iter().enumerate() {
@@ -152,10 +154,10 @@ fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
 
 /// Returns the queries about free space and about the volumes to adopt.
 pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let rooms =
+    let space_queries =
         needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
     let adopted = all_adopted(op, cluster).into_iter();
-    rooms.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
+    space_queries.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
 }
 
 /// Describes the shortage if `answer` reports too little free space for the disks.
@@ -191,7 +193,7 @@ pub(super) fn check_room(
         }
         let free = need(facts, node, &room_question(op, pool, needed))?;
         if *free < needed {
-            return Err(links::no_room((op.disk_template, pool), &node.name, needed, *free));
+            return Err(links::no_room(op.disk_template, pool, &node.name, needed, *free));
         }
     }
     Ok(())
@@ -245,45 +247,48 @@ pub(super) fn find_adopted(
     disks: &mut [Disk],
 ) -> Result<Vec<DiskLocation>, Fault> {
     let adopted = all_adopted(op, cluster);
-    for (disk, found) in disks.iter_mut().zip(&adopted) {
-        if found.location.pool().is_empty() {
+    for (disk, volume) in disks.iter_mut().zip(&adopted) {
+        if volume.location.pool().is_empty() {
             return Err(no_pool(op.disk_template));
         }
         let is_shared = op.disk_template.is_everywhere();
-        let is_here = |it: &Instance| is_shared || it.nodes().any(|at| at == node.uuid);
-        let mut known = state.instances.values().filter(|it| is_here(it));
-        let wanted = found.location.logical_volumes();
-        let is_its = |disk: &Disk| {
-            disk.location == found.location
-                || disk.location.logical_volumes().iter().any(|it| wanted.contains(it))
+        let is_here =
+            |instance: &Instance| is_shared || instance.nodes().any(|uuid| uuid == node.uuid);
+        let mut instances = state.instances.values().filter(|instance| is_here(instance));
+        let lv_names = volume.location.logical_volumes();
+        let uses_volume = |disk: &Disk| {
+            disk.location == volume.location
+                || disk.location.logical_volumes().iter().any(|name| lv_names.contains(name))
         };
-        if let Some(owner) = known.find(|instance| instance.disks.iter().any(is_its)) {
-            let text = format!("{} is a disk of instance {}", found.location, owner.name);
+        if let Some(owner) = instances.find(|instance| instance.disks.iter().any(uses_volume)) {
+            let text = format!("{} is a disk of instance {}", volume.location, owner.name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let mut detached =
-            state.detached.values().filter(|it| is_shared || it.nodes.contains(&node.uuid));
-        if let Some(detached) = detached.find(|it| is_its(&it.disk)) {
+        let mut detached = state
+            .detached
+            .values()
+            .filter(|detached| is_shared || detached.nodes.contains(&node.uuid));
+        if let Some(detached) = detached.find(|detached| uses_volume(&detached.disk)) {
             let text = format!(
                 "{} is a detached disk; `gnt-instance modify --disk attach:uuid={}` adds it to an \
                  instance",
-                found.location, detached.disk.uuid
+                volume.location, detached.disk.uuid
             );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let room = need(facts, node, &Question::disk_room(found.clone()))?;
-        if room.in_use {
+        let status = need(facts, node, &Question::disk_room(volume.clone()))?;
+        if status.in_use {
             let text = format!(
                 "{} on node {} is in use; unmount it or stop what uses it",
-                found.location, node.name
+                volume.location, node.name
             );
             return Err(Fault::new(FaultCode::WrongState, text));
         }
         if !op.disk_template.is_allocated() {
-            disk.location = found.location.clone();
+            disk.location = volume.location.clone();
         }
-        disk.size = room.size.ok_or_else(|| {
-            let text = format!("there is no {} on node {}", found.location, node.name);
+        disk.size = status.size.ok_or_else(|| {
+            let text = format!("there is no {} on node {}", volume.location, node.name);
             Fault::new(FaultCode::WrongInput, text)
         })?;
     }

@@ -99,37 +99,39 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     backup_id(op.backup.as_ref())?;
     let is_remote = op.mode == CreateMode::RemoteImport;
     let has_handshake = HANDSHAKE.map(|key| op.source_handshake.contains(key));
-    Err(wrong_input(match is_import(op) {
-        _ if has_handshake != [is_remote; 4] => {
-            "mode remote-import and source_handshake, with node, address, authority and secret, \
-             need each other"
-        }
-        _ if is_remote && (op.src_node.is_some() || op.src_path.is_some()) => {
-            "src_node and src_path need mode import"
-        }
-        _ if op.live && !(is_restore && op.start) => "live needs mode restore, and start",
-        _ if !is_restore && (op.repository.is_some() || op.backup.is_some()) => {
-            "repository and backup need mode restore"
-        }
-        _ if is_restore && (op.src_node.is_some() || op.compress != "none") => {
-            "src_node and compress need mode import"
-        }
-        false if has_options || op.identify_defaults || op.no_nics => {
-            "src_node, src_path, compress, identify_defaults and no_nics need mode import"
-        }
-        true if op.no_install || disks::adopts(op) => "an import cannot use no_install or adopt",
-        true if op.os_type.is_some() => "os_type: an import has the OS of its export",
-        true if op.no_nics && !op.nics.is_empty() => "no_nics and nics are both given",
-        true if is_absolute && op.src_node.is_none() => "an absolute --src-dir needs --src-node",
-        _ => return Ok(()),
-    }))
+    let imports = is_import(op);
+    let problem = if has_handshake != [is_remote; 4] {
+        "mode remote-import and source_handshake, with node, address, authority and secret, need \
+         each other"
+    } else if is_remote && (op.src_node.is_some() || op.src_path.is_some()) {
+        "src_node and src_path need mode import"
+    } else if op.live && !(is_restore && op.start) {
+        "live needs mode restore, and start"
+    } else if !is_restore && (op.repository.is_some() || op.backup.is_some()) {
+        "repository and backup need mode restore"
+    } else if is_restore && (op.src_node.is_some() || op.compress != "none") {
+        "src_node and compress need mode import"
+    } else if !imports && (has_options || op.identify_defaults || op.no_nics) {
+        "src_node, src_path, compress, identify_defaults and no_nics need mode import"
+    } else if imports && (op.no_install || disks::adopts(op)) {
+        "an import cannot use no_install or adopt"
+    } else if imports && op.os_type.is_some() {
+        "os_type: an import has the OS of its export"
+    } else if imports && op.no_nics && !op.nics.is_empty() {
+        "no_nics and nics are both given"
+    } else if imports && is_absolute && op.src_node.is_none() {
+        "an absolute --src-dir needs --src-node"
+    } else {
+        return Ok(());
+    };
+    Err(wrong_input(problem))
 }
 
 /// Locks all networks and addresses, because it is not yet known which ones the export uses.
 pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName, LockMode)> {
-    let all = state.networks.keys().map(|network| LockName::network(*network));
-    let all = all.chain([any_address()]).filter(|_| takes_nics(op));
-    all.map(|name| (name, LockMode::Exclusive)).collect()
+    let names = state.networks.keys().map(|network| LockName::network(*network));
+    let names = names.chain([any_address()]).filter(|_| takes_nics(op));
+    names.map(|name| (name, LockMode::Exclusive)).collect()
 }
 
 /// Keeps a prune from removing the backup. A repository that does not exist is refused later.
@@ -149,8 +151,8 @@ pub(super) fn queries(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    if let Some(question) = backup_question(op, state)? {
-        return Ok(vec![(crate::master(state)?.uuid, question.into())]);
+    if let Some(query) = backup_question(op, state)? {
+        return Ok(vec![(crate::master(state)?.uuid, query.into())]);
     }
     Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
 }
@@ -160,26 +162,27 @@ fn find<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<(&'a Node, &'a FoundExport), Fault> {
-    if let Some(question) = backup_question(op, state)? {
+    if let Some(query) = backup_question(op, state)? {
         let master = crate::master(state)?;
-        return need(facts, master, &question).map(|found| (master.as_ref(), found));
+        return need(facts, master, &query).map(|found| (master.as_ref(), found));
     }
-    let (path, question) = (path(op), Question::export(path(op)));
+    let path = path(op);
+    let query = Question::export(path);
     if let Some(name) = &op.src_node {
-        need(facts, usable(state, name)?, &question)?;
+        need(facts, usable(state, name)?, &query)?;
     }
-    let (answers, silent) = Asked::of(op.src_node.as_slice(), state)?.answers(facts, &question);
+    let (answers, node_errors) = Asked::of(op.src_node.as_slice(), state)?.answers(facts, &query);
     let found: Vec<_> =
-        answers.into_iter().filter_map(|(node, it)| Some((node, it.as_deref()?))).collect();
+        answers.into_iter().filter_map(|(node, export)| Some((node, export.as_deref()?))).collect();
     match found[..] {
-        [one] => Ok(one),
+        [only] => Ok(only),
         [] => {
-            let place = op.src_node.as_ref().map(|name| format!(" on node {name}"));
+            let on_node = op.src_node.as_ref().map(|name| format!(" on node {name}"));
             let text = format!(
                 "there is no export {path}{}; `gnt-backup list` shows all, and --src-dir names one",
-                place.unwrap_or_default()
+                on_node.unwrap_or_default()
             );
-            Err(Fault::new(FaultCode::UnknownEntity, [vec![text], silent].concat().join("\n")))
+            Err(Fault::new(FaultCode::UnknownEntity, [vec![text], node_errors].concat().join("\n")))
         }
         _ => Err(wrong_input(format!(
             "several nodes have an export {path}: {}; choose one with --src-node",
@@ -201,17 +204,17 @@ fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
 /// A copy stays in the networks of its original, so it needs other addresses. An opcode that
 /// specifies any NIC is taken to ask for a copy.
 fn replace_used_addresses(
-    given: &InstanceCreate,
+    op: &InstanceCreate,
     nics: &mut [NicRequest],
     state: &ClusterState,
 ) -> Result<Vec<String>, Fault> {
     let mut lines = Vec::new();
     for (index, nic) in nics.iter_mut().enumerate() {
-        let named = given.nics.get(index).cloned().unwrap_or_default();
+        let requested = op.nics.get(index).cloned().unwrap_or_default();
         if let Some(mac) =
-            nic.mac.take_if(|mac| named.mac.is_none() && state.macs.contains_key(mac))
+            nic.mac.take_if(|mac| requested.mac.is_none() && state.macs.contains_key(mac))
         {
-            if given.nics.is_empty() {
+            if op.nics.is_empty() {
                 let text = format!(
                     "MAC address {mac} already in use in cluster; to import a copy, add --net \
                      0:mac=generate"
@@ -223,7 +226,7 @@ fn replace_used_addresses(
             ));
         }
         let Some(IpChoice::Address(ip)) =
-            nic.ip.filter(|_| named.ip.is_none() && !given.nics.is_empty())
+            nic.ip.filter(|_| requested.ip.is_none() && !op.nics.is_empty())
         else {
             continue;
         };
@@ -305,16 +308,19 @@ impl Import {
     /// Returns all steps from `add` on, if this is a live restore.
     pub(super) fn live_steps(
         &self,
-        (plan, add): (&Plan, &Step),
+        plan: &Plan,
+        add: &Step,
         done: &[StepRecord],
     ) -> Option<Vec<Step>> {
         let (repository, name) = self.backup.as_ref().filter(|_| self.is_live)?;
-        let backup = (repository, name, BackupId(self.stamp));
-        Some(live::steps((plan, add.clone()), backup, &self.dumps, done))
+        let id = BackupId(self.stamp);
+        Some(live::steps(plan, add.clone(), repository, name, id, &self.dumps, done))
     }
 
     pub(super) fn repository_lock(&self) -> Option<(LockName, LockMode)> {
-        self.backup.as_ref().map(|(it, _)| (LockName::repository(&it.name), LockMode::Shared))
+        self.backup
+            .as_ref()
+            .map(|(repository, _)| (LockName::repository(&repository.name), LockMode::Shared))
     }
 
     fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
@@ -324,18 +330,17 @@ impl Import {
         let mut steps = Vec::new();
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
             let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
-            let (Some(from), index) = (from, disk.index) else { continue };
+            let Some(from) = from else { continue };
+            let index = disk.index;
             let is_blank = plan.is_blank(disk, done);
             let instance = name.clone();
             let target = Box::new(volume.clone());
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
-            let words = [
-                format!("restore disk {index}"),
-                format!("Restoring disk {index} from backup {id}"),
-            ];
-            steps.extend(
-                Task::new((plan.node.uuid, disk.uuid.0), repository, action, words).steps(done),
-            );
+            let step_name = format!("restore disk {index}");
+            let message = format!("Restoring disk {index} from backup {id}");
+            let task =
+                Task::new(plan.node.uuid, disk.uuid.0, repository, action, step_name, message);
+            steps.extend(task.steps(done));
         }
         let mut steps = Replicas::among(volumes, plan.node.uuid).written(steps);
         if let Some(first) = steps.first_mut() {
@@ -352,17 +357,19 @@ impl Import {
         }
         let instance = plan.instance.uuid;
         let node = plan.node.uuid;
-        let keeper = self.source.uuid;
+        let source_node = self.source.uuid;
         let volumes = plan.instance.volumes(node);
         let mut dumps = Vec::new();
         for ((disk, volume), file) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
-            let (Some(file), script) = (file.clone(), plan.scripts.as_ref()) else { continue };
+            let Some(file) = file.clone() else { continue };
+            let script = plan.scripts.as_ref();
             let call = InstanceDump {
                 disk: volume.clone(),
                 size: disk.size,
                 direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
-                script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
-                keeper,
+                script: script
+                    .and_then(|scripts| scripts.for_dump(OsScript::Import, volume, &volumes)),
+                keeper: source_node,
                 keeper_address: self.source.address.clone(),
                 foreign: self.foreign.clone(),
                 file,
@@ -381,14 +388,17 @@ impl Import {
         }
         let path = self.path.clone();
         let stamp = self.stamp;
-        let offer = Act::call(keeper, NodeExport::Offer { path, stamp, instance, to: node });
-        let withdraw = Act::call(keeper, NodeExport::Withdraw { instance });
+        let offer = Act::call(source_node, NodeExport::Offer { path, stamp, instance, to: node });
+        let withdraw = Act::call(source_node, NodeExport::Withdraw { instance });
         let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
         let mut steps = vec![offer.keeps(kept_locks(&plan.instance, false))];
         steps.extend(Replicas::among(volumes, node).written(dumps));
         steps.push(Step::new("withdraw the export", withdraw).may_fail());
-        let scripts = plan.scripts.clone().map(|it| it.with("OLD_INSTANCE_NAME", &self.old_name));
-        steps.extend(scripts.iter().flat_map(|it| it.run(OsScript::Rename, Step::may_fail)));
+        let scripts =
+            plan.scripts.clone().map(|scripts| scripts.with("OLD_INSTANCE_NAME", &self.old_name));
+        steps.extend(
+            scripts.iter().flat_map(|scripts| scripts.run(OsScript::Rename, Step::may_fail)),
+        );
         steps
     }
 }

@@ -44,17 +44,22 @@ pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
 /// Returns the steps of a live restore from backup `id` of the instance `name`. `add` is the step
 /// that adds the instance, and `dumps` names the source in the backup for each disk.
 pub(super) fn steps(
-    (plan, add): (&Plan, Step),
-    (repository, name, id): (&Repository, &InstanceName, BackupId),
+    plan: &Plan,
+    add: Step,
+    repository: &Repository,
+    name: &InstanceName,
+    id: BackupId,
     dumps: &[Option<String>],
     done: &[StepRecord],
 ) -> Vec<Step> {
     let instance = &plan.instance;
     let node = plan.node.uuid;
-    let lent = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_lent(disk));
-    let lent: Vec<_> = lent.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
-    let task = |(number, stage), words: [&str; 2]| {
-        let disks = lent.iter().map(|(from, it)| (from.clone(), instance.volume(it, node)));
+    let live_disks = instance.disks.iter().zip(dumps).filter(|(disk, _)| is_lent(disk));
+    let live_disks: Vec<_> =
+        live_disks.filter_map(|(disk, from)| Some((from.clone()?, disk))).collect();
+    let task = |number: u128, stage, words: [&str; 2]| {
+        let disks =
+            live_disks.iter().map(|(from, disk)| (from.clone(), instance.volume(disk, node)));
         let live = LiveRestore {
             instance: instance.uuid,
             hypervisor: instance.hypervisor(),
@@ -65,7 +70,8 @@ pub(super) fn steps(
         };
         let work = Uuid::from_u128(instance.uuid.0.as_u128() ^ number);
         let action = BackupAction::Live(Box::new(live));
-        Task::new((node, work), repository, action, words.map(str::to_owned)).steps(done)
+        let [step_name, message] = words.map(str::to_owned);
+        Task::new(node, work, repository, action, step_name, message).steps(done)
     };
     let remove = Act::change(ConfigDelta::InstanceRemove { instance: instance.uuid });
     let mut steps = vec![
@@ -73,26 +79,29 @@ pub(super) fn steps(
         begin_first_run(plan),
         guest::start_step(&plan.spec, &plan.node, true),
     ];
-    let says = format!("* starting instance from backup {id}...");
-    steps.extend(task((1, LiveStage::Cover), ["connect the guest to its backup", &says]));
+    let message = format!("* starting instance from backup {id}...");
+    steps.extend(task(1, LiveStage::Cover, ["connect the guest to its backup", &message]));
     steps.push(guest::continue_step(&plan.spec, &plan.node));
-    for (index, (_, disk)) in lent.iter().enumerate() {
+    for (index, (_, disk)) in live_disks.iter().enumerate() {
         let is_blank = plan.is_blank(disk, done);
         let name = format!("restore disk {}", disk.index);
-        let mut says = format!("Restoring disk {} from backup {id}", disk.index);
+        let mut message = format!("Restoring disk {} from backup {id}", disk.index);
         if index == 0 {
-            says.insert_str(
+            message.insert_str(
                 0,
                 " - WARNING: The guest is running. If this job fails or is canceled, the instance \
                  is removed with all that it has written\n",
             );
         }
-        steps
-            .extend(task((4 + index as u128, LiveStage::Fill { index, is_blank }), [&name, &says]));
+        steps.extend(task(
+            4 + index as u128,
+            LiveStage::Fill { index, is_blank },
+            [&name, &message],
+        ));
     }
     let words = ["merge the guest's writes", "Copying the guest's writes to its disks"];
-    steps.extend(task((2, LiveStage::Merge), words));
-    let ends = task((3, LiveStage::End), ["close the backup", "The guest is on its own disks"]);
-    steps.extend(ends.into_iter().map(|step| step.may_fail().settles()));
+    steps.extend(task(2, LiveStage::Merge, words));
+    let end_steps = task(3, LiveStage::End, ["close the backup", "The guest is on its own disks"]);
+    steps.extend(end_steps.into_iter().map(|step| step.may_fail().settles()));
     steps
 }

@@ -19,8 +19,8 @@ pub(super) const IGNORED: &str =
     " - WARNING: Secondary node will be ignored on non-mirrored disk template";
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
-    let lacks_one = op.disk_template.is_mirrored() && op.snode.is_none();
-    if lacks_one && op.pnode.is_some() {
+    let lacks_secondary = op.disk_template.is_mirrored() && op.snode.is_none();
+    if lacks_secondary && op.pnode.is_some() {
         let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
@@ -88,10 +88,10 @@ mod tests {
 
     // covers: C205 I1 O31
     #[test]
-    fn both_replicas_are_made_and_the_same_before_the_instance_is_there() {
-        let mut rig = Rig::new();
+    fn both_replicas_are_created_and_in_sync_before_the_instance_is_added() {
+        let mut fixture = Rig::new();
         assert_eq!(
-            rig.step_names(create_mirrored()),
+            fixture.step_names(create_mirrored()),
             [
                 "create disk 0",
                 "create the replica of disk 0",
@@ -107,10 +107,10 @@ mod tests {
                 "start instance web1",
             ]
         );
-        rig.run(create_mirrored());
-        let instance = rig.instance();
+        fixture.run(create_mirrored());
+        let instance = fixture.instance();
         assert_eq!((instance.primary, instance.secondary), (node_id(2), Some(node_id(3))));
-        let role = |node| rig.nodes.disks[&(node_id(node), instance.disks[0].uuid)];
+        let role = |node| fixture.nodes.disks[&(node_id(node), instance.disks[0].uuid)];
         let expected = (Some(MirrorRole::Primary), Some(MirrorRole::Secondary));
         assert_eq!((role(2), role(3)), expected);
     }
@@ -126,38 +126,38 @@ mod tests {
 
     // covers: C205 I1
     #[test]
-    fn a_secondary_node_must_be_there_and_fit() {
-        let refusal = |op: InstanceCreate, change: fn(&mut Node)| {
-            let mut rig = Rig::new();
-            rig.change_node(3, change);
-            rig.refusal(op)
+    fn a_secondary_node_must_be_named_and_usable() {
+        let error_of = |op: InstanceCreate, change: fn(&mut Node)| {
+            let mut fixture = Rig::new();
+            fixture.change_node(3, change);
+            fixture.refusal(op)
         };
-        let lacks = InstanceCreate { snode: None, ..create_mirrored() };
-        let fault = check_arguments(&lacks).expect_err("it needs one");
+        let no_secondary = InstanceCreate { snode: None, ..create_mirrored() };
+        let fault = check_arguments(&no_secondary).expect_err("it needs one");
         let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
         assert_eq!((fault.code, fault.message.as_str()), (FaultCode::WrongInput, text));
         let same = InstanceCreate { snode: Some(node_name(2)), ..create_mirrored() };
         let text = "The secondary node cannot be the primary node".to_owned();
-        assert_eq!(refusal(same, |_| {}), (FaultCode::WrongInput, text));
-        let unfit = |change, text: &str| {
+        assert_eq!(error_of(same, |_| {}), (FaultCode::WrongInput, text));
+        let assert_refused = |change, text: &str| {
             let expected = (FaultCode::WrongState, text.to_owned());
-            assert_eq!(refusal(create_mirrored(), change), expected);
+            assert_eq!(error_of(create_mirrored(), change), expected);
         };
-        unfit(|node| node.offline = true, "Can't use offline node: node3");
-        unfit(|node| node.drained = true, "Can't use drained node node3");
-        unfit(|node| node.vm_capable = false, "Can't use non-vm_capable node node3");
+        assert_refused(|node| node.offline = true, "Can't use offline node: node3");
+        assert_refused(|node| node.drained = true, "Can't use drained node node3");
+        assert_refused(|node| node.vm_capable = false, "Can't use non-vm_capable node node3");
     }
 
     // covers: C205
     #[test]
-    fn a_secondary_node_that_is_not_needed_is_ignored_and_that_is_said() {
+    fn an_unneeded_secondary_node_is_ignored_with_a_warning() {
         let op = InstanceCreate { snode: Some(node_name(3)), ..create() };
-        let mut rig = Rig::new();
-        let plan = rig.check(&op.clone().into()).expect("not refused");
+        let mut fixture = Rig::new();
+        let plan = fixture.check(&op.clone().into()).expect("not refused");
         let first = crate::rig::all_steps(&op.clone().into(), &plan).remove(0);
         assert!(first.says.expect("it says so").starts_with(IGNORED));
-        rig.run(op);
-        assert_eq!(rig.instance().secondary, None);
-        assert_eq!(rig.instance().disk_template, DiskTemplate::File);
+        fixture.run(op);
+        assert_eq!(fixture.instance().secondary, None);
+        assert_eq!(fixture.instance().disk_template, DiskTemplate::File);
     }
 }

@@ -20,8 +20,10 @@ pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
         let text = format!("{} interfaces, at most {NICS_MAX}", nics.len());
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
-    let mut numbered = nics.iter().enumerate();
-    numbered.try_for_each(|(idx, nic)| check_request(nic).map_err(|fault| of_nic(idx, fault)))
+    for (idx, nic) in nics.iter().enumerate() {
+        check_request(nic).map_err(|fault| of_nic(idx, fault))?;
+    }
+    Ok(())
 }
 
 /// Builds the new instance's NICs, including the communication NIC if it is requested.
@@ -32,18 +34,21 @@ pub(super) fn new_nics(
     facts: &Facts,
 ) -> Result<Vec<Nic>, Fault> {
     let conflicts_check = op.conflicts_check;
-    let wiring = Wiring { state, facts, defaults, instance: None, conflicts_check };
+    let builder = Wiring { state, facts, defaults, instance: None, conflicts_check };
     let mut nics = Vec::new();
     // An import may already have a communication NIC.
-    let has_one = op.nics.iter().any(NicRequest::is_for_communication);
-    let talks = op.instance_communication && !has_one;
-    let talks = talks.then(|| communication::request(state, &op.instance_name)).transpose()?;
-    if talks.is_some() && op.nics.len() >= NICS_MAX {
+    let has_communication_nic = op.nics.iter().any(NicRequest::is_for_communication);
+    let extra = if op.instance_communication && !has_communication_nic {
+        Some(communication::request(state, &op.instance_name)?)
+    } else {
+        None
+    };
+    if extra.is_some() && op.nics.len() >= NICS_MAX {
         let text = format!("at most {NICS_MAX} interfaces, including the one for communication");
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
-    for (idx, request) in op.nics.iter().chain(&talks).enumerate() {
-        nics.push(wiring.nic((idx, request), None, &nics).map_err(|fault| of_nic(idx, fault))?);
+    for (idx, request) in op.nics.iter().chain(&extra).enumerate() {
+        nics.push(builder.nic(idx, request, None, &nics).map_err(|fault| of_nic(idx, fault))?);
     }
     Ok(nics)
 }
@@ -51,9 +56,12 @@ pub(super) fn new_nics(
 /// Returns a step that reserves the instance's IP addresses, if it has any, so that the networks
 /// need not stay locked while the disks are created.
 pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
-    let all = plan.instance.addresses().chain(plan.import.iter().flat_map(|it| it.outside.clone()));
-    let (addresses, instance): (Vec<_>, _) = (all.collect(), plan.instance.uuid);
-    addresses.first()?;
+    let outside = plan.import.iter().flat_map(|import| import.outside.clone());
+    let addresses: Vec<_> = plan.instance.addresses().chain(outside).collect();
+    if addresses.is_empty() {
+        return None;
+    }
+    let instance = plan.instance.uuid;
     let reserve = ConfigDelta::AddressesReserve { instance, addresses: addresses.clone() };
     let release = ConfigDelta::AddressesRelease { instance, addresses };
     Some(Step::new("reserve IP addresses", Act::change(reserve)).undone_by(Act::change(release)))

@@ -25,8 +25,10 @@ use crate::steps::{allocator, guest};
 pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {
     match stage {
         0 => {
-            let own = (LockName::instance(&op.instance_name), LockMode::Exclusive);
-            first_stage(super::import::repository_lock(op, state).into_iter().chain([own]))
+            let instance_lock = (LockName::instance(&op.instance_name), LockMode::Exclusive);
+            first_stage(
+                super::import::repository_lock(op, state).into_iter().chain([instance_lock]),
+            )
         }
         _ => allocator::all_nodes(state),
     }
@@ -34,8 +36,8 @@ pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> Lo
 
 /// Returns the queries that every candidate node receives.
 fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let rooms = disks::queries(op, cluster);
-    std::iter::once(FactQuery::Node).chain(rooms).chain(content::queries(op)).collect()
+    let space_queries = disks::queries(op, cluster);
+    std::iter::once(FactQuery::Node).chain(space_queries).chain(content::queries(op)).collect()
 }
 
 /// Returns all queries that the placement needs, each with its node.
@@ -45,12 +47,12 @@ pub(super) fn facts(
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     let cluster = guest::cluster(state)?;
     let queries = queries(op, cluster);
-    let of_node =
+    let queries_for =
         |node: &Arc<Node>| queries.iter().map(|query| (node.uuid, query.clone())).collect();
-    let mut all: Vec<(NodeUuid, FactQuery)> =
-        takers(state).into_iter().flat_map(|node| -> Vec<_> { of_node(node) }).collect();
-    all.extend(allocator::also_told(allocator(op.iallocator.as_ref(), cluster), state));
-    Ok(all)
+    let mut node_queries: Vec<(NodeUuid, FactQuery)> =
+        takers(state).into_iter().flat_map(|node| -> Vec<_> { queries_for(node) }).collect();
+    node_queries.extend(allocator::also_told(allocator(op.iallocator.as_ref(), cluster), state));
+    Ok(node_queries)
 }
 
 /// Builds the allocator's input from the nodes' answers.
@@ -79,8 +81,8 @@ fn fit_nodes(
     for node in allocator::eligible(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
-            Some(Fact::OsDefinitions(all)) => {
-                usable(all, op.os_type.as_deref()?).err().map(|error| error.to_string())
+            Some(Fact::OsDefinitions(definitions)) => {
+                usable(definitions, op.os_type.as_deref()?).err().map(|error| error.to_string())
             }
             Some(answer) => disks::lacks(op, cluster, query, answer),
             None => Some("it was not asked".to_owned()),
@@ -93,12 +95,12 @@ fn fit_nodes(
     if !fit.is_empty() {
         return Ok(fit);
     }
-    let reasons = match reasons.is_empty() {
-        true if takers(state).is_empty() => {
-            "all are offline, drained or cannot run instances".to_owned()
-        }
-        true => "no usable node is in the wanted group and connected to its networks".to_owned(),
-        false => reasons.join("; "),
+    let reasons = if !reasons.is_empty() {
+        reasons.join("; ")
+    } else if takers(state).is_empty() {
+        "all are offline, drained or cannot run instances".to_owned()
+    } else {
+        "no usable node is in the wanted group and connected to its networks".to_owned()
     };
     let text = format!("no node can take instance {}: {reasons}", op.instance_name);
     Err(Fault::new(FaultCode::InsufficientResources, text))

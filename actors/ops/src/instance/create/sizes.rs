@@ -17,7 +17,7 @@ pub(crate) fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
             ));
         }
     }
-    match beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
+    match beparams.vcpus.filter(|vcpus| *vcpus == 0 || *vcpus > VCPUS_MAX) {
         Some(vcpus) => refuse(format!(
             "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
         )),

@@ -47,7 +47,7 @@ fn locks_are_the_new_name_and_the_node_with_its_resources() {
 }
 
 #[test]
-fn arguments_that_are_wrong_whatever_the_state() {
+fn invalid_disk_nic_and_size_arguments_are_rejected() {
     assert_eq!(
         refused_arguments(|op| op.disk_template = DiskTemplate::Diskless),
         "a diskless instance takes no disks"
@@ -90,7 +90,7 @@ fn arguments_that_are_wrong_whatever_the_state() {
 }
 
 #[test]
-fn arguments_about_the_os() {
+fn invalid_os_arguments_are_rejected() {
     let set = |op: &mut InstanceCreate, name: &str, value: &str| {
         op.osparams.insert(name.into(), value.into());
     };
@@ -122,13 +122,13 @@ fn with_os() -> InstanceCreate {
 
 // covers: L42
 #[test]
-fn the_os_is_installed_over_the_image_without_the_locks_of_the_node() {
-    let rig = Rig::new();
+fn os_is_installed_after_the_image_without_node_locks() {
+    let fixture = Rig::new();
     let op = with_os().into();
-    let steps = crate::rig::all_steps(&op, &rig.check(&op).expect("accepted"));
-    let at = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
-    assert_eq!(steps[at - 1].name, "copy an image onto disk 0");
-    assert_eq!(steps[at].keeps.as_ref().map(Vec::len), Some(2), "the cluster and the instance");
+    let steps = crate::rig::all_steps(&op, &fixture.check(&op).expect("accepted"));
+    let index = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
+    assert_eq!(steps[index - 1].name, "copy an image onto disk 0");
+    assert_eq!(steps[index].keeps.as_ref().map(Vec::len), Some(2), "the cluster and the instance");
 }
 
 fn private(name: &str, value: &str) -> PrivateParams {
@@ -137,13 +137,13 @@ fn private(name: &str, value: &str) -> PrivateParams {
 
 // covers: O31 C60 P14
 #[test]
-fn parameters_of_an_os_are_kept_for_it_private_ones_too() {
-    let mut rig = Rig::new();
+fn public_and_private_os_params_are_stored() {
+    let mut fixture = Rig::new();
     let mut op = InstanceCreate { osparams_private: private("key", "hunter2"), ..with_os() };
     op.osparams.insert("dhcp".into(), "yes".into());
     crate::arguments(&op.clone().into()).expect("accepted");
-    rig.run(op);
-    let added = rig.instance();
+    fixture.run(op);
+    let added = fixture.instance();
     assert_eq!(added.osparams_private.reveal("key"), Some("hunter2"));
     assert_eq!(added.osparams.get("dhcp").map(String::as_str), Some("yes"));
 }
@@ -183,7 +183,7 @@ fn an_os_or_an_image_must_be_named_unless_nothing_is_installed() {
 }
 
 #[test]
-fn any_os_is_on_disks_without_content() {
+fn fake_disks_accept_any_os() {
     let mut op = with_os();
     op.osparams.clear();
     op.disk_template = DiskTemplate::Fake;
@@ -208,22 +208,22 @@ fn a_name_that_is_taken_is_refused() {
 
 // covers: I1
 #[test]
-fn a_node_is_needed_that_is_there_and_able() {
-    let rig = Rig::new();
-    let on = |pnode| InstanceCreate { pnode, ..create() };
+fn primary_node_must_exist_and_be_usable() {
+    let fixture = Rig::new();
+    let create_on = |pnode| InstanceCreate { pnode, ..create() };
     assert_eq!(
-        rig.refusal(on(Some(node_name(8)))),
+        fixture.refusal(create_on(Some(node_name(8)))),
         (FaultCode::UnknownEntity, "Node 'node8' not known".into())
     );
     for (change, text) in [
-        ((|n| n.offline = true) as fn(&mut gantry_model::config::Node), "offline"),
-        (|n| n.drained = true, "drained"),
-        (|n| n.vm_capable = false, "non-vm_capable"),
+        ((|node| node.offline = true) as fn(&mut gantry_model::config::Node), "offline"),
+        (|node| node.drained = true, "drained"),
+        (|node| node.vm_capable = false, "non-vm_capable"),
     ] {
-        let mut rig = Rig::new();
-        rig.change_node(2, change);
+        let mut fixture = Rig::new();
+        fixture.change_node(2, change);
         let text = format!("Cannot use {text} primary node 'node2'");
-        assert_eq!(rig.refusal(create()), (FaultCode::WrongState, text));
+        assert_eq!(fixture.refusal(create()), (FaultCode::WrongState, text));
     }
 }
 
@@ -248,45 +248,45 @@ fn hypervisor_and_template_must_be_enabled() {
                 .into()
         )
     );
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| cluster.enabled_hypervisors.clear());
-    assert_eq!(rig.refusal(create()).1, "no hypervisor is enabled");
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| cluster.enabled_hypervisors.clear());
+    assert_eq!(fixture.refusal(create()).1, "no hypervisor is enabled");
 }
 
 // covers: I1
 #[test]
 fn disks_must_fit() {
-    let mut rig = Rig::new();
-    rig.storage_free = MiB(1535);
+    let mut fixture = Rig::new();
+    fixture.storage_free = MiB(1535);
     assert_eq!(
-        rig.refusal(create()),
+        fixture.refusal(create()),
         (
             FaultCode::InsufficientResources,
             "not enough space in /srv/disks on node node2: needed 1536 MiB, free 1535 MiB".into()
         )
     );
-    rig.storage_free = MiB(1536);
-    assert!(rig.check(&create().into()).is_ok());
+    fixture.storage_free = MiB(1536);
+    assert!(fixture.check(&create().into()).is_ok());
 }
 
 #[test]
 fn an_image_must_fit_onto_the_first_disk() {
-    let mut rig = Rig::new();
-    rig.image_size = MiB(1025);
-    let (code, text) = rig.refusal(create());
+    let mut fixture = Rig::new();
+    fixture.image_size = MiB(1025);
+    let (code, text) = fixture.refusal(create());
     assert_eq!(code, FaultCode::WrongInput);
     assert_eq!(text, "image /images/debian.raw needs a disk of 1025 MiB; disk 0 has 1024 MiB");
-    rig.image_size = MiB(1024);
-    assert!(rig.check(&create().into()).is_ok());
+    fixture.image_size = MiB(1024);
+    assert!(fixture.check(&create().into()).is_ok());
 }
 
 // covers: I1
 #[test]
-fn memory_matters_only_to_one_that_is_started_and_the_hypervisor_always() {
-    let mut rig = Rig::new();
-    rig.info.memory_free = MiB(127);
+fn memory_is_checked_only_when_starting_but_the_hypervisor_always() {
+    let mut fixture = Rig::new();
+    fixture.info.memory_free = MiB(127);
     assert_eq!(
-        rig.refusal(create()),
+        fixture.refusal(create()),
         (
             FaultCode::InsufficientResources,
             "not enough memory on node node2 for instance web1: needed 128 MiB, free 127 MiB; \
@@ -295,23 +295,23 @@ fn memory_matters_only_to_one_that_is_started_and_the_hypervisor_always() {
         )
     );
     let stopped = || InstanceCreate { start: false, ..create() };
-    assert!(rig.check(&stopped().into()).is_ok());
-    rig.info.hypervisors.clear();
+    assert!(fixture.check(&stopped().into()).is_ok());
+    fixture.info.hypervisors.clear();
     for op in [create(), stopped()] {
         let text = "node node2 has no usable hypervisor fake".into();
-        assert_eq!(rig.refusal(op), (FaultCode::EnvironmentError, text));
+        assert_eq!(fixture.refusal(op), (FaultCode::EnvironmentError, text));
     }
 }
 
 // covers: I1
 #[test]
-fn the_least_memory_must_not_exceed_the_most() {
-    let rig = Rig::new();
+fn minmem_must_not_exceed_maxmem() {
+    let fixture = Rig::new();
     let mut op = create();
     op.beparams.minmem = Some(513);
     op.beparams.maxmem = Some(512);
     assert_eq!(
-        rig.refusal(op.clone()),
+        fixture.refusal(op.clone()),
         (
             FaultCode::WrongInput,
             "beparams: minmem of 513 MiB exceeds maxmem of 512 MiB; -B memory=SIZE sets both"
@@ -319,36 +319,36 @@ fn the_least_memory_must_not_exceed_the_most() {
         )
     );
     op.beparams.minmem = Some(512);
-    assert!(rig.check(&op.clone().into()).is_ok());
+    assert!(fixture.check(&op.clone().into()).is_ok());
     // Either value may come from the cluster defaults.
     op.beparams.maxmem = None;
-    let default = rig.state.cluster.as_ref().expect("there is one").beparams.maxmem;
+    let default = fixture.state.cluster.as_ref().expect("there is one").beparams.maxmem;
     op.beparams.minmem = Some(default + 1);
-    assert_eq!(rig.refusal(op).0, FaultCode::WrongInput);
+    assert_eq!(fixture.refusal(op).0, FaultCode::WrongInput);
 }
 
 #[test]
-fn a_node_that_cannot_or_does_not_answer_refuses() {
-    let mut rig = Rig::new();
-    rig.instead = Some(Fact::No { reason: "no such directory".into() });
+fn failed_or_missing_node_answer_rejects_the_opcode() {
+    let mut fixture = Rig::new();
+    fixture.instead = Some(Fact::No { reason: "no such directory".into() });
     assert_eq!(
-        rig.refusal(create()),
+        fixture.refusal(create()),
         (FaultCode::EnvironmentError, "node node2: no such directory".into())
     );
-    rig.instead = Some(Fact::Unreachable { reason: "not connected".into() });
-    let fault = rig.check(&create().into()).expect_err("silent");
+    fixture.instead = Some(Fact::Unreachable { reason: "not connected".into() });
+    let fault = fixture.check(&create().into()).expect_err("silent");
     assert_eq!(fault.message, "node node2 does not answer: not connected");
     assert!(fault.retryable);
-    rig.instead = Some(Fact::Guest(None));
-    assert_eq!(rig.refusal(create()).0, FaultCode::InternalError);
+    fixture.instead = Some(Fact::Guest(None));
+    assert_eq!(fixture.refusal(create()).0, FaultCode::InternalError);
 }
 
 // covers: O31 I1
 #[test]
-fn disks_then_image_then_configuration_then_start() {
-    let rig = Rig::new();
+fn step_order_is_disks_image_config_start() {
+    let fixture = Rig::new();
     assert_eq!(
-        rig.step_names(create()),
+        fixture.step_names(create()),
         [
             "create disk 0",
             "create disk 1",
@@ -360,52 +360,55 @@ fn disks_then_image_then_configuration_then_start() {
     );
     let mut stopped = InstanceCreate { start: false, ..create() };
     no_image(&mut stopped);
-    assert_eq!(rig.step_names(stopped), ["create disk 0", "create disk 1", "add instance web1"]);
+    assert_eq!(
+        fixture.step_names(stopped),
+        ["create disk 0", "create disk 1", "add instance web1"]
+    );
 }
 
 // covers: O31
 #[test]
-fn the_instance_is_as_it_was_asked_for() {
-    let mut rig = Rig::new();
+fn created_instance_matches_the_request() {
+    let mut fixture = Rig::new();
     let mut op = create();
     op.beparams.maxmem = Some(512);
-    assert_eq!(rig.run(op), json!(["node2"]));
-    let instance = rig.instance().clone();
+    assert_eq!(fixture.run(op), json!(["node2"]));
+    let instance = fixture.instance().clone();
     assert_eq!(instance.primary, node_id(2));
     assert_eq!(instance.admin_state, AdminState::Up);
     assert_eq!(instance.hypervisor(), HypervisorKind::Fake);
-    assert_eq!(instance.disks.iter().map(|d| d.size.0).collect::<Vec<_>>(), [1024, 512]);
-    assert_eq!(rig.nodes.images, [instance.disks[0].uuid].into());
-    let guest = &rig.nodes.guests[&instance.uuid];
+    assert_eq!(instance.disks.iter().map(|disk| disk.size.0).collect::<Vec<_>>(), [1024, 512]);
+    assert_eq!(fixture.nodes.images, [instance.disks[0].uuid].into());
+    let guest = &fixture.nodes.guests[&instance.uuid];
     assert_eq!((guest.state, guest.memory), (GuestState::Running, MiB(512)));
     assert_eq!(guest.epoch, instance.run_epoch);
 }
 
 #[test]
-fn one_that_is_not_started_is_down() {
-    let mut rig = Rig::new();
-    rig.run(InstanceCreate { start: false, ..create() });
-    assert_eq!(rig.instance().admin_state, AdminState::Down);
-    assert!(rig.nodes.guests.is_empty());
+fn unstarted_instance_is_marked_down() {
+    let mut fixture = Rig::new();
+    fixture.run(InstanceCreate { start: false, ..create() });
+    assert_eq!(fixture.instance().admin_state, AdminState::Down);
+    assert!(fixture.nodes.guests.is_empty());
 }
 
 // covers: O31 C60
 #[test]
-fn one_on_which_nothing_is_installed_is_not_started_whatever_was_asked_for() {
-    let mut rig = Rig::new();
+fn no_install_overrides_start() {
+    let mut fixture = Rig::new();
     // The lack of memory does not matter, because the instance is not started.
-    rig.info.memory_free = MiB(1);
+    fixture.info.memory_free = MiB(1);
     let mut op = create();
     no_image(&mut op);
     assert!(op.start);
-    rig.run(op);
-    assert_eq!(rig.instance().admin_state, AdminState::Down);
-    assert!(rig.nodes.guests.is_empty());
+    fixture.run(op);
+    assert_eq!(fixture.instance().admin_state, AdminState::Down);
+    assert!(fixture.nodes.guests.is_empty());
 }
 
-fn said(rig: &Rig, op: InstanceCreate) -> Vec<String> {
+fn said(fixture: &Rig, op: InstanceCreate) -> Vec<String> {
     let op = op.into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     let steps = all_steps(&op, &plan).into_iter();
     let texts = steps.filter_map(|step| step.says);
     texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
@@ -413,8 +416,8 @@ fn said(rig: &Rig, op: InstanceCreate) -> Vec<String> {
 
 // covers: C215
 #[test]
-fn the_log_has_the_lines_of_ganeti() {
-    let rig = Rig::new();
+fn job_log_matches_ganeti() {
+    let fixture = Rig::new();
     let expected = [
         "* disk 0, size 1024M",
         "* disk 1, size 512M",
@@ -425,7 +428,7 @@ fn the_log_has_the_lines_of_ganeti() {
         "adding disks to cluster config",
         "* starting instance...",
     ];
-    assert_eq!(said(&rig, create()), expected);
+    assert_eq!(said(&fixture, create()), expected);
     let mut op = create();
     no_image(&mut op);
     op.disk_template = DiskTemplate::Diskless;
@@ -436,17 +439,17 @@ fn the_log_has_the_lines_of_ganeti() {
         "adding instance web1 to cluster config",
         "adding disks to cluster config",
     ];
-    assert_eq!(said(&rig, op.clone()), expected);
+    assert_eq!(said(&fixture, op.clone()), expected);
     op.start = false;
-    assert_eq!(said(&rig, op), expected[1..]);
+    assert_eq!(said(&fixture, op), expected[1..]);
 }
 
 #[test]
-fn files_of_disks_are_never_shared() {
-    let rig = Rig::new();
+fn each_disk_gets_its_own_file() {
+    let fixture = Rig::new();
     let paths = |op: InstanceCreate| {
         let op = op.into();
-        let plan = rig.check(&op).expect("not refused");
+        let plan = fixture.check(&op).expect("not refused");
         let steps = all_steps(&op, &plan).into_iter();
         let calls = steps.filter_map(|step| match step.act {
             Act::Call { call, .. } => Some(*call),
@@ -466,20 +469,20 @@ fn files_of_disks_are_never_shared() {
 
 // covers: D5 S26
 #[test]
-fn files_that_nodes_share_are_in_the_directory_of_such_files() {
-    let mut rig = Rig::new();
+fn sharedfile_disks_use_the_shared_file_storage_dir() {
+    let mut fixture = Rig::new();
     let op = InstanceCreate { disk_template: DiskTemplate::SharedFile, ..create() };
-    let (code, text) = rig.refusal(op.clone());
+    let (code, text) = fixture.refusal(op.clone());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Disk template 'sharedfile' is not enabled in cluster."), "{text}");
-    let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+    let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
     cluster.enabled_disk_templates.push(DiskTemplate::SharedFile);
     let text = "the cluster has no directory for template sharedfile".to_owned();
-    assert_eq!(rig.refusal(op.clone()), (FaultCode::WrongState, text));
-    let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
+    assert_eq!(fixture.refusal(op.clone()), (FaultCode::WrongState, text));
+    let cluster = Arc::make_mut(fixture.state.cluster.as_mut().expect("there is one"));
     cluster.shared_file_storage_dir = "/srv/shared".into();
     let op = op.into();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
     let create = steps.into_iter().find_map(|step| match step.act {
         Act::Call { call, .. } => match *call {
             NodeCall::DiskCreate(call) => Some(call),
@@ -494,11 +497,11 @@ fn files_that_nodes_share_are_in_the_directory_of_such_files() {
 
 // covers: L40 L41 L42
 #[test]
-fn locks_of_the_node_are_given_up_as_soon_as_they_are_not_needed() {
-    let rig = Rig::new();
+fn node_locks_are_released_early() {
+    let fixture = Rig::new();
     let kept = |op: InstanceCreate| {
         let op = op.into();
-        let plan = rig.check(&op).expect("not refused");
+        let plan = fixture.check(&op).expect("not refused");
         let steps = all_steps(&op, &plan).into_iter();
         let kept = steps.filter_map(|step| {
             let keeps = step.keeps?.into_iter().map(|(name, _)| name.level.as_str());
@@ -516,25 +519,25 @@ fn locks_of_the_node_are_given_up_as_soon_as_they_are_not_needed() {
 
 #[test]
 fn a_guest_that_its_node_cannot_run_gets_no_disks() {
-    let mut rig = Rig::new();
-    rig.can_run = Fact::No { reason: "there is no bridge br7".to_owned() };
-    let text = rig.refusal(create()).1;
+    let mut fixture = Rig::new();
+    fixture.can_run = Fact::No { reason: "there is no bridge br7".to_owned() };
+    let text = fixture.refusal(create()).1;
     assert!(text.contains("node node2: there is no bridge br7"), "{text}");
-    rig.run(InstanceCreate { start: false, ..create() });
+    fixture.run(InstanceCreate { start: false, ..create() });
 }
 
 #[test]
-fn of_two_diskless_instances_that_were_checked_together_only_one_gets_the_last_memory() {
-    let mut rig = Rig::new();
+fn concurrent_diskless_creations_cannot_overcommit_memory() {
+    let mut fixture = Rig::new();
     let large = |name: &str| -> gantry_model::opcodes::OpCode {
         let mut op = InstanceCreate { start: true, ..crate::samples::diskless() };
         op.instance_name = name.parse().expect("valid");
         op.beparams.maxmem = Some(1500);
         op.into()
     };
-    assert!(rig.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
-    let late = crate::rig::all_steps(&large("b"), &rig.check(&large("b")).expect("fits"));
-    rig.run(large("a"));
-    let refusal = rig.act(&late[0].act).expect_err("the memory is taken");
-    assert_eq!(refusal.code, FaultCode::InsufficientResources, "{refusal}");
+    assert!(fixture.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
+    let late = crate::rig::all_steps(&large("b"), &fixture.check(&large("b")).expect("fits"));
+    fixture.run(large("a"));
+    let fault = fixture.act(&late[0].act).expect_err("the memory is taken");
+    assert_eq!(fault.code, FaultCode::InsufficientResources, "{fault}");
 }

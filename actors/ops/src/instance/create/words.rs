@@ -10,9 +10,9 @@ pub(super) fn beginning(op: &InstanceCreate, plan: &Plan) -> String {
     let sizes = disks.map(|disk| format!("* disk {}, size {}M", disk.index, disk.size.0));
     let ignored = plan.ignores_secondary.then(|| mirrored::IGNORED.to_owned());
     let stays_down = (op.start && !plan.may_start).then(|| NOT_STARTED.to_owned());
-    let first = plan.choice.clone().into_iter().chain(ignored).chain(stays_down);
-    let first = first.chain(plan.import.iter().flat_map(|import| import.warnings.clone()));
-    let lines = first.chain(sizes).chain(["* creating instance disks...".into()]);
+    let notices = plan.choice.clone().into_iter().chain(ignored).chain(stays_down);
+    let notices = notices.chain(plan.import.iter().flat_map(|import| import.warnings.clone()));
+    let lines = notices.chain(sizes).chain(["* creating instance disks...".into()]);
     lines.collect::<Vec<String>>().join("\n")
 }
 

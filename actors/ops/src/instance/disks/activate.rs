@@ -48,11 +48,11 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let own = Replicas::of(instance, guest::primary(state, instance)?.uuid);
+        let primary_replicas = Replicas::of(instance, guest::primary(state, instance)?.uuid);
         let replicas = if self.ignore_consistency {
             replica_checks::queries(state, instance)
         } else {
-            own.queries().collect()
+            primary_replicas.queries().collect()
         };
         Ok(guest::elsewhere_queries(state, instance).chain(replicas).collect())
     }
@@ -65,8 +65,9 @@ impl LogicalUnit for InstanceActivateDisks {
         if self.wait_for_sync && secondary != instance.secondary {
             return Err(wrong_state("wait_for_sync: the secondary node is offline"));
         }
-        let own = Replicas::of(instance, instance.primary);
-        let behind = secondary.map(|node| Replicas::of(instance, node).left_behind(&own, facts));
+        let primary_replicas = Replicas::of(instance, instance.primary);
+        let behind = secondary
+            .map(|node| Replicas::of(instance, node).left_behind(&primary_replicas, facts));
         let mut plan = Plan {
             instance: Instance::clone(instance),
             primary,
@@ -83,23 +84,25 @@ impl LogicalUnit for InstanceActivateDisks {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
-        let other = plan.secondary.map(|node| Replicas::of(instance, node));
-        // First of all: if the primary node dies now, a failover must know what it would lose.
-        let marks = plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
-        let mut steps: Vec<Step> = marks.map(Step::may_fail).collect();
+        let secondary = plan.secondary.map(|node| Replicas::of(instance, node));
+        // This comes first: if the primary node dies now, a failover must know what it would lose.
+        let outdate_steps =
+            plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
+        let mut steps: Vec<Step> = outdate_steps.map(Step::may_fail).collect();
         if let Some(first) = steps.first_mut().filter(|_| !self.wait_for_sync) {
             first.says = Some(NOT_CONNECTED.to_owned());
         }
         steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
-        let connects = other.iter().flat_map(|other| other.change(&ReplicaChange::Connect));
+        let connects =
+            secondary.iter().flat_map(|secondary| secondary.change(&ReplicaChange::Connect));
         steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
         let [forced, _] = Replicas::of(instance, instance.primary).split(&plan.forced);
         steps.extend(forced.force());
         let record = forced.take_over_step(Handover::Forced);
         steps.extend(record.map(|step| step.says(plan.warnings.join("\n")).settles()));
         steps.extend(steps_on(instance, instance.primary, true));
-        if let Some(other) = other.filter(|_| self.wait_for_sync) {
-            steps.extend(other.await_copy(instance, done));
+        if let Some(secondary) = secondary.filter(|_| self.wait_for_sync) {
+            steps.extend(secondary.await_copy(instance, done));
             steps.extend(Replicas::of(instance, instance.primary).report());
         }
         steps
@@ -131,8 +134,8 @@ fn plan_force(
             continue;
         }
         let is_peer_gone = plan.secondary.is_none_or(|peer| {
-            let found = replica_checks::state_on(facts, instance, disk, peer);
-            found.is_some_and(|found| found.trouble == Some(ReplicaTrouble::StorageFailed))
+            let replica = replica_checks::state_on(facts, instance, disk, peer);
+            replica.is_some_and(|replica| replica.trouble == Some(ReplicaTrouble::StorageFailed))
         });
         if !is_peer_gone {
             return Err(wrong_state(format!(
@@ -167,30 +170,30 @@ mod tests {
     // covers: O44 I24
     #[test]
     fn a_replica_is_marked_as_outdated_first_and_only_if_its_peer_writes_alone() {
-        let mut rig = with_drbd();
+        let mut fixture = with_drbd();
         let op = InstanceActivateDisks {
             instance_name: web1(),
             wait_for_sync: false,
             ignore_consistency: false,
         };
-        assert!(rig.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
-        rig.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
+        assert!(fixture.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
+        fixture.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
         assert_eq!(
-            rig.step_names(op.clone())[0],
+            fixture.step_names(op.clone())[0],
             "mark as outdated the secondary replica of disk 0"
         );
-        rig.in_sync = false;
-        assert!(rig.step_names(op).iter().all(|step| !step.contains("outdated")));
+        fixture.in_sync = false;
+        assert!(fixture.step_names(op).iter().all(|step| !step.contains("outdated")));
     }
 
     // covers: S176
     #[test]
-    fn the_watcher_reconnects_at_once_and_then_more_and_more_rarely() {
-        let rig = with_drbd();
+    fn watcher_reconnects_immediately_and_then_backs_off() {
+        let fixture = with_drbd();
         let mut watcher = Reconnecting::default();
-        let cut_off = [rig.instance().uuid].into();
+        let disconnected = [fixture.instance().uuid].into();
         let submits = |minute: &u64| {
-            !watcher.step(&rig.state, &cut_off, Timestamp(minute * 61_000_000)).is_empty()
+            !watcher.step(&fixture.state, &disconnected, Timestamp(minute * 61_000_000)).is_empty()
         };
         assert_eq!((0..10).filter(submits).collect::<Vec<_>>(), [0, 1, 3, 7]);
     }

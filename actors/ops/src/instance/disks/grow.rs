@@ -86,10 +86,10 @@ impl LogicalUnit for InstanceGrowDisk {
         let primary = guest::primary(state, instance)?.uuid;
         // Fails if the secondary node is offline, because its replica would not grow.
         guest::secondary(state, instance)?;
-        let parts = instance
+        let space_queries = instance
             .nodes()
             .map(|node| (node, Question::disk_room(instance.volume(disk, node)).into()));
-        Ok(parts.chain([(primary, guest::guest_query(instance))]).collect())
+        Ok(space_queries.chain([(primary, guest::guest_query(instance))]).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -101,31 +101,31 @@ impl LogicalUnit for InstanceGrowDisk {
         }
         let primary = guest::primary(state, instance)?;
         let secondary = guest::secondary(state, instance)?;
-        let mut parts = Vec::new();
+        let mut volumes = Vec::new();
         for node in [primary].into_iter().chain(secondary) {
-            let room = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
-            let Some(size) = room.rounded_up() else {
+            let space = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
+            let Some(size) = space.rounded_up() else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
                     disk.index, disk.location, node.name
                 );
                 return Err(Fault::new(FaultCode::WrongState, text));
             };
-            parts.push(Part { node: &node.name, size, free: room.free });
+            volumes.push(Part { node: &node.name, size, free: space.free });
         }
-        let size = new_size(self, disk, &parts)?;
-        check_room(disk, size, &parts)?;
+        let size = new_size(self, disk, &volumes)?;
+        check_room(disk, size, &volumes)?;
         let cluster = guest::cluster(state)?;
         let warning =
             check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
-        let present = parts.first().map_or(disk.size, |part| part.size);
+        let present = volumes.first().map_or(disk.size, |volume| volume.size);
         let present = growth::unused_from(instance, disk).unwrap_or(present);
-        let begun = Growth {
+        let new_growth = Growth {
             from: present.min(disk.size),
             unused_from: present,
             epoch: instance.last_epoch(),
         };
-        let growth = disk.growth.or((size > disk.size).then_some(begun));
+        let growth = disk.growth.or((size > disk.size).then_some(new_growth));
         let nodes = [primary].into_iter().chain(secondary);
         Ok(Plan {
             instance: instance.as_ref().clone(),
@@ -169,9 +169,9 @@ impl LogicalUnit for InstanceGrowDisk {
         // the user repeated the command, it would add the amount again.
         // This step also tells the node that starting without the master is safe again.
         if plan.runs || !disk.template().is_files() {
-            let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
+            let notify = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("notify the guest of the new size of disk {}", disk.index);
-            steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());
+            steps.push(Step::new(name, Act::call(instance.primary, notify)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
             let replica = growth::grown(instance, disk, secondary);
@@ -197,8 +197,8 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
 /// Computes the target size. If an earlier growth is unfinished, a relative amount counts from the
 /// size before that growth, so repeating the command gives the same size. The result is never
 /// smaller than any replica or the configured size.
-fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<MiB, Fault> {
-    let sizes = || parts.iter().map(|part| part.size);
+fn new_size(op: &InstanceGrowDisk, disk: &Disk, volumes: &[Part<'_>]) -> Result<MiB, Fault> {
+    let sizes = || volumes.iter().map(|volume| volume.size);
     let smallest =
         disk.growth.map(|growth| growth.unused_from).or(sizes().min()).unwrap_or(disk.size);
     let largest = sizes().max().unwrap_or(disk.size).max(disk.size);
@@ -206,17 +206,19 @@ fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<Mi
         let text = format!("disk {} is {largest} and cannot shrink to {}", disk.index, op.amount);
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
-    let wanted = if op.absolute { op.amount } else { MiB(smallest.0.saturating_add(op.amount.0)) };
-    if wanted > DISK_SIZE_MAX {
-        let text = format!("disk {} would be {wanted}; the maximum is {DISK_SIZE_MAX}", disk.index);
+    let requested =
+        if op.absolute { op.amount } else { MiB(smallest.0.saturating_add(op.amount.0)) };
+    if requested > DISK_SIZE_MAX {
+        let text =
+            format!("disk {} would be {requested}; the maximum is {DISK_SIZE_MAX}", disk.index);
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
-    Ok(wanted.max(largest))
+    Ok(requested.max(largest))
 }
 
-fn check_room(disk: &Disk, size: MiB, parts: &[Part<'_>]) -> Result<(), Fault> {
-    for Part { node, size: present, free } in parts {
-        let needed = MiB(size.0.saturating_sub(present.0));
+fn check_room(disk: &Disk, size: MiB, volumes: &[Part<'_>]) -> Result<(), Fault> {
+    for Part { node, size: current, free } in volumes {
+        let needed = MiB(size.0.saturating_sub(current.0));
         if needed > *free {
             let text = format!(
                 "not enough free space on node {node} for disk {}: needed {needed}, free {free}",
@@ -235,22 +237,30 @@ fn check_policy(
     size: MiB,
 ) -> Result<Option<String>, Fault> {
     let mut grown = instance.clone();
-    grown.disks.iter_mut().filter(|disk| disk.index == op.disk).for_each(|disk| disk.size = size);
-    check_change(defaults, (instance, &grown), op.ignore_ipolicy)
+    for disk in grown.disks.iter_mut().filter(|disk| disk.index == op.disk) {
+        disk.size = size;
+    }
+    check_change(defaults, instance, &grown, op.ignore_ipolicy)
 }
 
 /// Returns the step that records the new size, unless an earlier growth already recorded it.
 fn record(plan: &Plan) -> Option<Step> {
     let Plan { instance, disk, recorded, .. } = plan;
-    let size =
-        |of: &Disk| InstanceChange::DiskSize { disk: of.uuid, size: of.size, growth: of.growth };
+    let size_change = |disk: &Disk| InstanceChange::DiskSize {
+        disk: disk.uuid,
+        size: disk.size,
+        growth: disk.growth,
+    };
     let uuid = instance.uuid;
-    let expected = None;
-    let undo = ConfigDelta::InstanceChange { instance: uuid, expected, change: size(recorded) };
+    let undo = ConfigDelta::InstanceChange {
+        instance: uuid,
+        expected: None,
+        change: size_change(recorded),
+    };
     (disk != recorded).then(|| {
-        let act = guest::change(uuid, instance.serial, size(disk));
+        let action = guest::change(uuid, instance.serial, size_change(disk));
         let name = format!("record the new size of disk {}", disk.index);
-        Step::new(name, act).undone_by(Act::change(undo))
+        Step::new(name, action).undone_by(Act::change(undo))
     })
 }
 
@@ -266,9 +276,9 @@ fn kept_locks(instance: &Instance) -> Vec<(LockName, LockMode)> {
 
 fn beginning(plan: &Plan) -> String {
     let Plan { instance, disk, warning, .. } = plan;
-    let grows =
+    let message =
         format!("growing disk {} of instance {} to {}", disk.index, instance.name, disk.size);
-    warning.iter().cloned().chain([grows]).collect::<Vec<_>>().join("\n")
+    warning.iter().cloned().chain([message]).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]

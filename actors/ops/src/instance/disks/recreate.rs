@@ -44,9 +44,13 @@ pub struct Plan {
     left: Vec<(NodeUuid, NodeName, bool)>,
 }
 
-fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<Item = &'a Disk> {
-    let is_named = |disk: &&Disk| op.disks.iter().any(|it| it.parts().0 == disk.index);
-    of.disks.iter().filter(move |disk| op.disks.is_empty() || is_named(disk))
+fn chosen<'a>(
+    op: &'a InstanceRecreateDisks,
+    instance: &'a Instance,
+) -> impl Iterator<Item = &'a Disk> {
+    let is_named =
+        |disk: &&Disk| op.disks.iter().any(|requested| requested.parts().0 == disk.index);
+    instance.disks.iter().filter(move |disk| op.disks.is_empty() || is_named(disk))
 }
 
 /// Returns the current instance, and a copy with the requested nodes, disk sizes and modes.
@@ -64,8 +68,8 @@ fn outline<'a>(
         let Some(disk) = new.disks.get_mut(index as usize) else {
             return Err(wrong_input(format!("disks: instance {} has no disk {index}", old.name)));
         };
-        (disk.size, disk.mode) =
-            (values.size.unwrap_or(disk.size), values.mode.unwrap_or(disk.mode));
+        disk.size = values.size.unwrap_or(disk.size);
+        disk.mode = values.mode.unwrap_or(disk.mode);
         disk.location = disk.location.clone().with(None, values.spindles);
         check_disk_size(index as usize, disk.size)?;
         if values.spindles.is_some() {
@@ -86,14 +90,18 @@ fn outline<'a>(
         if op.iallocator.is_some() {
             return Ok((old, new));
         }
-        return guest::primary(state, old).and(guest::secondary(state, old)).map(|_| (old, new));
+        guest::primary(state, old)?;
+        guest::secondary(state, old)?;
+        return Ok((old, new));
     };
-    nodes.iter().try_for_each(|node| check_usable(node))?;
+    for node in &nodes {
+        check_usable(node)?;
+    }
     new.primary = primary.uuid;
     new.secondary = nodes.get(1).map(|node| node.uuid);
     if nodes.len() != old.nodes().count() || new.secondary == Some(new.primary) {
-        let wanted = if template.is_mirrored() { "two different nodes" } else { "one node" };
-        return Err(wrong_input(format!("nodes: template {template} needs {wanted}")));
+        let required = if template.is_mirrored() { "two different nodes" } else { "one node" };
+        return Err(wrong_input(format!("nodes: template {template} needs {required}")));
     }
     if chosen(op, old).count() < old.disks.len() {
         return Err(wrong_input("nodes: can only change if all disks are created again"));
@@ -111,12 +119,13 @@ fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<Di
 
 /// Returns the old and new nodes that are online, which is where the disks might still exist.
 fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
-    let all: std::collections::BTreeSet<NodeUuid> =
+    let uuids: std::collections::BTreeSet<NodeUuid> =
         old.nodes().chain(new.iter().copied()).collect();
-    all.iter()
-        .filter_map(|it| state.nodes.get(it))
+    uuids
+        .iter()
+        .filter_map(|uuid| state.nodes.get(uuid))
         .map(AsRef::as_ref)
-        .filter(|it| !it.offline)
+        .filter(|node| !node.offline)
         .collect()
 }
 
@@ -124,8 +133,9 @@ fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<
 /// if it were new.
 fn with_choice<T>(
     op: &InstanceRecreateDisks,
-    (state, facts): (&ClusterState, &Facts),
-    work: impl FnOnce(Choice<'_>) -> T,
+    state: &ClusterState,
+    facts: &Facts,
+    use_choice: impl FnOnce(Choice<'_>) -> T,
 ) -> Result<T, Fault> {
     let (old, new) = outline(op, state)?;
     let cluster = guest::cluster(state)?;
@@ -135,7 +145,7 @@ fn with_choice<T>(
         name: disk.name.clone(),
         ..DiskRequest::default()
     };
-    let wanted = InstanceCreate {
+    let create = InstanceCreate {
         disks: new.disks.iter().map(request).collect(),
         beparams: old.beparams.clone(),
         tags: old.tags.clone(),
@@ -145,20 +155,20 @@ fn with_choice<T>(
     let group = state.group_of(old.primary);
     let fit = takers(state)
         .into_iter()
-        .filter(|it| Some(it.group) == group && space.check(facts, it).is_ok());
+        .filter(|node| Some(node.group) == group && space.check(facts, node).is_ok());
     let fit: Vec<_> = fit.map(|node| node.name.to_string()).collect();
     if fit.is_empty() {
         return Err(wrong_state(format!("no node in the group of {} has room for it", old.name)));
     }
-    let mut without = state.clone();
-    without.instances.remove(&old.uuid);
+    let mut state_without_instance = state.clone();
+    state_without_instance.instances.remove(&old.uuid);
     let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
-    Ok(work(Choice {
+    Ok(use_choice(Choice {
         allocator,
-        state: &without,
+        state: &state_without_instance,
         cluster,
         facts,
-        wanted: Wanted::New(&wanted),
+        wanted: Wanted::New(&create),
         fit,
     }))
 }
@@ -179,11 +189,13 @@ impl LogicalUnit for InstanceRecreateDisks {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        let ask = |choice: Choice<'_>| {
+        if self.iallocator.is_none() {
+            return Vec::new();
+        }
+        let build_queries = |choice: Choice<'_>| {
             allocator::question(self.iallocator.as_ref(), state, || Ok(choice))
         };
-        let asked = self.iallocator.as_ref().map(|_| with_choice(self, (state, facts), ask));
-        asked.and_then(Result::ok).unwrap_or_default()
+        with_choice(self, state, facts, build_queries).unwrap_or_default()
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -209,9 +221,11 @@ impl LogicalUnit for InstanceRecreateDisks {
             queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
         }
         for node in places(state, old, &candidates).into_iter().map(|node| node.uuid) {
-            let question = |disk| (node, size_of_data(old, disk, node).into());
-            queries.extend(chosen(self, old).map(question));
-            queries.extend((node == old.primary).then(|| (node, guest::guest_query(old))));
+            let size_query = |disk| (node, size_of_data(old, disk, node).into());
+            queries.extend(chosen(self, old).map(size_query));
+            if node == old.primary {
+                queries.push((node, guest::guest_query(old)));
+            }
         }
         let space = Space::of(chosen(self, &new));
         queries.extend(candidates.into_iter().flat_map(|node| space.queries(node)));
@@ -220,26 +234,26 @@ impl LogicalUnit for InstanceRecreateDisks {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         if self.iallocator.is_some() {
-            let (nodes, says) = with_choice(self, (state, facts), |choice| {
+            let (nodes, message) = with_choice(self, state, facts, |choice| {
                 choice
                     .choose()
                     .map(|nodes| (nodes.clone(), choice.says(&self.instance_name, &nodes)))
             })??;
             let plan = Self { nodes, iallocator: None, ..self.clone() }.check(state, facts)?;
-            return Ok(Plan { chosen: Some(says), ..plan });
+            return Ok(Plan { chosen: Some(message), ..plan });
         }
         let (old, mut new) = outline(self, state)?;
         crate::steps::exclusive::check(state, new.nodes(), chosen(self, &new))?;
         crate::instance::snapshots::check_none(old, chosen(self, old))?;
-        let is_gone = guest::primary_even_if_offline(state, old)?.offline;
-        if !is_gone || old.admin_state == AdminState::Up {
+        let is_primary_offline = guest::primary_even_if_offline(state, old)?.offline;
+        if !is_primary_offline || old.admin_state == AdminState::Up {
             guest::check_stopped(state, facts, old, "create its disks again")?;
         }
         guest::not_elsewhere(state, facts, old, None)?;
         for node in places(state, old, &Vec::from_iter(new.nodes())) {
             for disk in chosen(self, old) {
-                let room = need(facts, node, &size_of_data(old, disk, node.uuid))?;
-                if room.size.is_some() {
+                let volume_space = need(facts, node, &size_of_data(old, disk, node.uuid))?;
+                if volume_space.size.is_some() {
                     return Err(wrong_state(format!(
                         "disk {} still exists on node {} ({}); only lost disks are created again",
                         disk.index, node.name, disk.location
@@ -248,9 +262,9 @@ impl LogicalUnit for InstanceRecreateDisks {
             }
         }
         let space = Space::of(chosen(self, &new));
-        new.nodes()
-            .filter_map(|it| state.nodes.get(&it))
-            .try_for_each(|it| space.check(facts, it))?;
+        for node in new.nodes().filter_map(|uuid| state.nodes.get(&uuid)) {
+            space.check(facts, node)?;
+        }
         let indexes: Vec<u32> = chosen(self, old).map(|disk| disk.index).collect();
         for disk in new.disks.iter_mut().filter(|disk| indexes.contains(&disk.index)) {
             disk.growth = None;
@@ -260,13 +274,16 @@ impl LogicalUnit for InstanceRecreateDisks {
                 disk.location = disk.location.named_after(name, disk.index);
             }
             // A new port and secret lock out the old replica if its node comes back.
-            disk.location.link_mut().into_iter().for_each(|link| link.port = 0);
+            if let Some(link) = disk.location.link_mut() {
+                link.port = 0;
+            }
         }
         links::wire(state, facts, &mut new)?;
         let primary = Node::clone(guest::primary(state, &new)?);
-        let leaves = (new.primary != old.primary).then(|| (state.next_epoch(old), !is_gone));
+        let leaves =
+            (new.primary != old.primary).then(|| (state.next_epoch(old), !is_primary_offline));
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
-        let left = old.nodes().filter(|node| new.nodes().all(|it| it != *node));
+        let left = old.nodes().filter(|node| new.nodes().all(|new_node| new_node != *node));
         let left = left.filter(|_| !old.disk_template.is_everywhere());
         let left = left.filter_map(|node| state.nodes.get(&node));
         let left = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
@@ -285,8 +302,8 @@ impl LogicalUnit for InstanceRecreateDisks {
         let Plan { old, new, primary, .. } = plan;
         let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
         for disk in chosen(self, new) {
-            let says = plan.chosen.clone().filter(|_| disk.index == 0);
-            steps.push(create_disk(new, primary, disk).says_if(says));
+            let message = plan.chosen.clone().filter(|_| disk.index == 0);
+            steps.push(create_disk(new, primary, disk).says_if(message));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
         let new = &allocated(new, done);
@@ -322,14 +339,16 @@ impl LogicalUnit for InstanceRecreateDisks {
                  `gnt-node volumes {name}` lists them without an instance"
             )
         });
-        let warnings = warnings.reduce(|one, other| format!("{one}\n{other}"));
+        let warnings = warnings.reduce(|text, line| format!("{text}\n{line}"));
         steps.push(
             Step::new("record the new disks", Act::Config(deltas)).says_if(warnings).settles(),
         );
         let fresh: Vec<_> = chosen(self, new).map(|disk| disk.uuid).collect();
         steps.extend(crate::steps::disk_damage::clear(new, &fresh));
         // DRBD's metadata may have survived the data.
-        for (node, ..) in plan.left.iter().filter(|it| old.secondary.is_some() && !it.2) {
+        for (node, ..) in
+            plan.left.iter().filter(|(.., is_offline)| old.secondary.is_some() && !*is_offline)
+        {
             let remains = old.volumes(*node).into_iter();
             steps.extend(remains.map(|disk| discard("the remains of disk", *node, disk)));
         }

@@ -98,8 +98,8 @@ fn size_questions<'a>(
 fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
     let mut real = instance.clone();
     for (disk, planned) in real.disks.iter_mut().zip(&instance.disks) {
-        let sizes =
-            size_questions(instance, planned).filter_map(|(at, it)| facts.answer(at, &it)?.size);
+        let sizes = size_questions(instance, planned)
+            .filter_map(|(node, query)| facts.answer(node, &query)?.size);
         disk.size = sizes.fold(planned.size, Ord::min);
     }
     real
@@ -116,7 +116,7 @@ fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec
         (ReplaceMode::NewSecondary, Some(name)) => vec![node::find(state, name)?],
         (ReplaceMode::NewSecondary, None) => {
             let fits = |node: &&Node| {
-                node.group == primary.group && instance.nodes().all(|own| own != node.uuid)
+                node.group == primary.group && instance.nodes().all(|current| current != node.uuid)
             };
             takers(state).into_iter().map(AsRef::as_ref).filter(fits).collect()
         }
@@ -133,7 +133,7 @@ fn choice<'a>(
     let (instance, _) = find(op, state)?;
     let space = Space::of(&instance.disks);
     let mut nodes = targets(op, state)?;
-    nodes.retain(|it| facts.answer(it.uuid, &Question::node()).is_some());
+    nodes.retain(|node| facts.answer(node.uuid, &Question::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
     nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
     if nodes.is_empty() {
@@ -149,8 +149,8 @@ impl LogicalUnit for InstanceReplaceDisks {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let names_new = self.remote_node.is_some() || self.iallocator.is_some();
-        if names_new && self.mode != ReplaceMode::NewSecondary {
+        let has_new_node = self.remote_node.is_some() || self.iallocator.is_some();
+        if has_new_node && self.mode != ReplaceMode::NewSecondary {
             let text = "remote_node and iallocator can only be given for a new secondary node";
             return Err(wrong_input(text));
         }
@@ -181,7 +181,7 @@ impl LogicalUnit for InstanceReplaceDisks {
         }
         let sizes = instance.disks.iter().flat_map(|disk| size_questions(instance, disk));
         let sizes = sizes.filter(|(node, _)| *node != secondary.uuid || !secondary.offline);
-        queries.extend(sizes.map(|(node, question)| (node, question.into())));
+        queries.extend(sizes.map(|(node, query)| (node, query.into())));
         let space = Space::of(&instance.disks);
         let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
         for node in usable {
@@ -207,8 +207,8 @@ impl LogicalUnit for InstanceReplaceDisks {
         guest::not_elsewhere(state, facts, instance, None)?;
         let mut lines = Vec::new();
         let work = match self.mode {
-            ReplaceMode::NewSecondary => new_secondary(self, (state, facts), &mut lines)?,
-            _ => renewal(self, (state, facts), &mut lines)?,
+            ReplaceMode::NewSecondary => new_secondary(self, state, facts, &mut lines)?,
+            _ => renewal(self, state, facts, &mut lines)?,
         };
         Ok(Plan { instance: with_real_sizes(instance, facts), work, lines })
     }
@@ -245,10 +245,10 @@ impl LogicalUnit for InstanceReplaceDisks {
             Work::Renew { node, disks, failed, mark } => {
                 let change =
                     ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
-                renewal_steps(old, (*node, disks, failed), &change, done)
+                renewal_steps(old, *node, disks, failed, &change, done)
             }
             Work::Move { new, record, removes_old } => {
-                move_steps((old, new, record), *removes_old, keeps_old, done)
+                move_steps(old, new, record, *removes_old, keeps_old, done)
             }
         });
         if !matches!(plan.work, Work::Nothing) && !has_copy_failed(done) {
@@ -279,33 +279,42 @@ impl LogicalUnit for InstanceReplaceDisks {
 
 fn renewal(
     op: &InstanceReplaceDisks,
-    (state, facts): (&ClusterState, &Facts),
+    state: &ClusterState,
+    facts: &Facts,
     lines: &mut Vec<String>,
 ) -> Result<Work, Fault> {
     let (instance, secondary) = find(op, state)?;
     let primary = guest::primary(state, instance)?.as_ref();
     let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
-        let all = Replicas::of(instance, node.uuid);
-        all.iter().try_for_each(|it| need(facts, node, &Question::mirror(it.clone())).map(drop))?;
-        Ok(all.failed(facts).iter().map(|disk| disk.index).collect())
+        let replicas = Replicas::of(instance, node.uuid);
+        for replica in replicas.iter() {
+            need(facts, node, &Question::mirror(replica.clone()))?;
+        }
+        Ok(replicas.failed(facts).iter().map(|disk| disk.index).collect())
     };
-    let here = failed_on(primary)?;
-    let there = failed_on(secondary)?;
-    let all = instance.disks.iter().map(|disk| disk.index);
+    let primary_failed = failed_on(primary)?;
+    let secondary_failed = failed_on(secondary)?;
+    let indexes = instance.disks.iter().map(|disk| disk.index);
     if let Some(index) = op.disks.iter().find(|index| **index as usize >= instance.disks.len()) {
         return Err(wrong_input(format!("disks: instance {} has no disk {index}", instance.name)));
     }
-    let named: Vec<u32> = all.filter(|it| op.disks.is_empty() || op.disks.contains(it)).collect();
-    let (node, disks, failed, other_failed) = match (op.mode, here.is_empty(), there.is_empty()) {
-        (ReplaceMode::Auto, true, true) => {
-            lines.push(format!("No disks need replacement for instance '{}'", instance.name));
-            return Ok(Work::Nothing);
-        }
-        (ReplaceMode::Auto, false, _) => (primary, here.clone(), here, there),
-        (ReplaceMode::Auto, true, false) => (secondary, there.clone(), there, here),
-        (ReplaceMode::OnPrimary, ..) => (primary, named, here, there),
-        _ => (secondary, named, there, here),
-    };
+    let selected: Vec<u32> =
+        indexes.filter(|index| op.disks.is_empty() || op.disks.contains(index)).collect();
+    let (node, disks, failed, other_failed) =
+        match (op.mode, primary_failed.is_empty(), secondary_failed.is_empty()) {
+            (ReplaceMode::Auto, true, true) => {
+                lines.push(format!("No disks need replacement for instance '{}'", instance.name));
+                return Ok(Work::Nothing);
+            }
+            (ReplaceMode::Auto, false, _) => {
+                (primary, primary_failed.clone(), primary_failed, secondary_failed)
+            }
+            (ReplaceMode::Auto, true, false) => {
+                (secondary, secondary_failed.clone(), secondary_failed, primary_failed)
+            }
+            (ReplaceMode::OnPrimary, ..) => (primary, selected, primary_failed, secondary_failed),
+            _ => (secondary, selected, secondary_failed, primary_failed),
+        };
     if let Some(index) = disks.iter().find(|index| other_failed.contains(index)) {
         return Err(wrong_state(format!(
             "the storage of disk {index} has failed on the other node, so there is nothing to copy \
@@ -314,15 +323,15 @@ fn renewal(
         )));
     }
     if node.uuid == primary.uuid {
-        let [heirs, _] = Replicas::of(instance, secondary.uuid).split(&failed);
-        heirs.check_can_succeed(facts, instance)?;
+        let [sources, _] = Replicas::of(instance, secondary.uuid).split(&failed);
+        sources.check_can_succeed(facts, instance)?;
     }
     for disk in instance.disks.iter().filter(|disk| disks.contains(&disk.index)) {
         check_expendable(state, facts, instance, disk, node.uuid)?;
     }
     if !op.early_release {
-        let chosen = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
-        Space::of(chosen).check(facts, node).map_err(|fault| Fault {
+        let replaced = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
+        Space::of(replaced).check(facts, node).map_err(|fault| Fault {
             message: format!("{}; --early-release frees the old storage first", fault.message),
             ..fault
         })?;
@@ -334,29 +343,33 @@ fn renewal(
 
 fn renewal_steps(
     instance: &Instance,
-    (node, disks, failed): (NodeUuid, &[u32], &[u32]),
+    node: NodeUuid,
+    disks: &[u32],
+    failed: &[u32],
     renew: &ReplicaChange,
     done: &[StepRecord],
 ) -> Vec<Step> {
-    let on = |node, disks: &[u32]| {
-        let chosen = instance.volumes(node).into_iter().filter(|it| disks.contains(&it.index));
-        Replicas::among(chosen.collect(), node)
+    let replicas_on = |node, disks: &[u32]| {
+        let selected =
+            instance.volumes(node).into_iter().filter(|volume| disks.contains(&volume.index));
+        Replicas::among(selected.collect(), node)
     };
     let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
-    let target = on(node, disks);
-    let source = on(other, disks);
-    let (lost, intact): (Vec<u32>, Vec<u32>) = disks.iter().partition(|it| failed.contains(it));
-    // Connected, the source learns whether it is the one that is behind.
-    let connects = on(node, &intact).change(&ReplicaChange::Connect);
+    let target = replicas_on(node, disks);
+    let source = replicas_on(other, disks);
+    let (lost, intact): (Vec<u32>, Vec<u32>) =
+        disks.iter().partition(|index| failed.contains(index));
+    // Once connected, the source finds out whether it is the outdated side.
+    let connects = replicas_on(node, &intact).change(&ReplicaChange::Connect);
     let mut steps: Vec<Step> = connects.into_iter().map(Step::may_fail).collect();
     if node == instance.primary {
         // A disconnected secondary replica considers itself current, whatever the guest wrote.
-        steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
-        steps.extend(on(other, &intact).await_sync());
-        steps.extend(on(node, &intact).change(&ReplicaChange::Confirm));
+        steps.extend(replicas_on(other, &intact).change(&ReplicaChange::Connect));
+        steps.extend(replicas_on(other, &intact).await_sync());
+        steps.extend(replicas_on(node, &intact).change(&ReplicaChange::Confirm));
         // If the link has only just come back, the secondary now knows which blocks it lacks.
-        steps.extend(on(other, &intact).await_sync());
-        steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
+        steps.extend(replicas_on(other, &intact).await_sync());
+        steps.extend(replicas_on(other, &lost).change(&ReplicaChange::Verify));
     } else {
         steps.extend(source.change(&ReplicaChange::Verify));
     }
@@ -364,7 +377,9 @@ fn renewal_steps(
     steps.extend(source.change(&ReplicaChange::Connect));
     // If the copy fails, `result` tells the user which old storage was kept.
     let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
-    steps.extend(target.await_copy(instance, done).into_iter().map(|it| it.may_fail_if(keeps_old)));
+    steps.extend(
+        target.await_copy(instance, done).into_iter().map(|step| step.may_fail_if(keeps_old)),
+    );
     if !has_copy_failed(done) {
         steps.extend(source.report());
         steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
@@ -374,7 +389,8 @@ fn renewal_steps(
 
 fn new_secondary(
     op: &InstanceReplaceDisks,
-    (state, facts): (&ClusterState, &Facts),
+    state: &ClusterState,
+    facts: &Facts,
     lines: &mut Vec<String>,
 ) -> Result<Work, Fault> {
     let (instance, old) = find(op, state)?;
@@ -382,14 +398,14 @@ fn new_secondary(
         Some(name) => name.clone(),
         None => {
             let choice = choice(op, state, facts)?;
-            let chosen = choice.choose()?;
-            lines.push(choice.says(&instance.name, &chosen));
-            chosen.into_iter().next().unwrap_or_else(|| old.name.clone())
+            let selected = choice.choose()?;
+            lines.push(choice.says(&instance.name, &selected));
+            selected.into_iter().next().unwrap_or_else(|| old.name.clone())
         }
     };
     let primary = guest::primary(state, instance)?;
     let target = node::find(state, &name)?;
-    if instance.nodes().any(|own| own == target.uuid) {
+    if instance.nodes().any(|current| current == target.uuid) {
         let role = if target.uuid == old.uuid { "already the secondary" } else { "the primary" };
         return Err(wrong_input(format!("The specified node is {role} node of the instance")));
     }
@@ -397,15 +413,19 @@ fn new_secondary(
     check_no_old_copy(state, facts, instance, target)?;
     Space::of(&instance.disks).check(facts, target)?;
     crate::steps::exclusive::check(state, [target.uuid], &instance.disks)?;
-    lines.extend(check_new_group(state, (primary, target), instance, op.ignore_ipolicy)?);
+    lines.extend(check_new_group(state, primary, target, instance, op.ignore_ipolicy)?);
     lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
     let mut new = Instance { secondary: Some(target.uuid), ..instance.clone() };
-    new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()).for_each(|it| it.port = 0);
+    for link in new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()) {
+        link.port = 0;
+    }
     links::wire(state, facts, &mut new)?;
     let removes_old = may_remove_old(state, facts, instance, old, lines)?;
     let record = Box::new(Hardware::of(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
-    new.disks.iter_mut().zip(sizes).for_each(|(disk, size)| disk.size = size);
+    for (disk, size) in new.disks.iter_mut().zip(sizes) {
+        disk.size = size;
+    }
     Ok(Work::Move { new: Box::new(new), record, removes_old })
 }
 
@@ -417,10 +437,10 @@ fn may_remove_old(
     old: &Node,
     lines: &mut Vec<String>,
 ) -> Result<bool, Fault> {
-    let answers =
+    let has_answered =
         |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
     let mut obstacle = None;
-    if Replicas::of(instance, old.uuid).queries().all(answers) {
+    if Replicas::of(instance, old.uuid).queries().all(has_answered) {
         for disk in &instance.disks {
             match check_expendable(state, facts, instance, disk, old.uuid) {
                 Err(fault) if is_split(facts, instance, disk) => return Err(fault),
@@ -432,7 +452,8 @@ fn may_remove_old(
         obstacle = Some("does not answer");
     }
     lines.extend(
-        obstacle.map(|why| format!(" - WARNING: Node {} {why}, and {KEEPS_REPLICAS}", old.name)),
+        obstacle
+            .map(|reason| format!(" - WARNING: Node {} {reason}, and {KEEPS_REPLICAS}", old.name)),
     );
     Ok(obstacle.is_none())
 }
@@ -447,7 +468,9 @@ fn has_copy_failed(done: &[StepRecord]) -> bool {
 }
 
 fn move_steps(
-    (old, new, record): (&Instance, &Instance, &Hardware),
+    old: &Instance,
+    new: &Instance,
+    record: &Hardware,
     removes_old: bool,
     keeps_old: bool,
     done: &[StepRecord],
@@ -463,7 +486,8 @@ fn move_steps(
     steps.push(Step::new("record the new secondary node", record).settles());
     let connects = Replicas::of(new, new.primary).change(&ReplicaChange::Connect);
     steps.extend(connects.into_iter().map(Step::may_fail));
-    let removals = leaving.iter().map(|it| discard("the old replica of disk", from, it.clone()));
+    let removals =
+        leaving.iter().map(|disk| discard("the old replica of disk", from, disk.clone()));
     let copy = Replicas::of(new, to).await_copy(new, done);
     if keeps_old {
         // If the copy fails, `result` mentions the old replicas, which are no longer configured.

@@ -91,31 +91,32 @@ pub(super) fn check(
     target: &Node,
 ) -> Result<CleanUp, Fault> {
     let source = guest::primary(state, instance)?;
-    let here = guest::running(facts, instance, source)?;
-    let there = if target.offline { None } else { guest::running(facts, instance, target)? };
-    let executes = |report: &&GuestReport| report.state == GuestState::Running;
-    let newer = there.filter(|report| report.epoch > instance.run_epoch);
+    let on_source = guest::running(facts, instance, source)?;
+    let on_target = if target.offline { None } else { guest::running(facts, instance, target)? };
+    let is_running = |report: &&GuestReport| report.state == GuestState::Running;
+    let newer = on_target.filter(|report| report.epoch > instance.run_epoch);
     // A paused guest has already run on the target, for example until its disk was full.
     let moved =
         newer.filter(|report| matches!(report.state, GuestState::Running | GuestState::Paused));
-    let stays = here.filter(|report| report.epoch == instance.run_epoch);
+    let current = on_source.filter(|report| report.epoch == instance.run_epoch);
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     // A guest that is still waiting for its memory has never run.
-    let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
+    let target_is_waiting = newer.is_some_and(|report| report.state == GuestState::Arriving);
     let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
     // After the switch to post-copy there is no way back.
-    let has_to_begin = waits_there && stays.is_some_and(is_leaving);
+    let has_to_begin = target_is_waiting && current.is_some_and(is_leaving);
     let moved = if has_to_begin { newer } else { moved };
-    let (home, other, epoch, left) = match (moved, stays) {
-        (Some(_), Some(stays)) if executes(&stays) => {
+    let (home, other, epoch, leftover) = match (moved, current) {
+        (Some(_), Some(current)) if is_running(&current) => {
             return refuse(
                 "Instance seems to be running on two nodes, or the hypervisor is confused; you \
                  will have to ensure manually that it runs only on one and restart this operation",
             );
         }
-        (Some(moved), _) => (target, source.as_ref(), moved.epoch, here),
-        (None, Some(stays))
-            if is_leaving(stays) || (stays.state == GuestState::Moved && !waits_there) =>
+        (Some(moved), _) => (target, source.as_ref(), moved.epoch, on_source),
+        (None, Some(current))
+            if is_leaving(current)
+                || (current.state == GuestState::Moved && !target_is_waiting) =>
         {
             return refuse(
                 "The memory of the instance has moved to the other node, where it may have run \
@@ -123,7 +124,7 @@ pub(super) fn check(
                  again",
             );
         }
-        (None, Some(stays)) => (source.as_ref(), target, stays.epoch, there),
+        (None, Some(current)) => (source.as_ref(), target, current.epoch, on_target),
         (None, None) => {
             return refuse(
                 "Instance does not seem to be running at all; in this case it's safer to repair \
@@ -133,10 +134,11 @@ pub(super) fn check(
     };
     let limits = MigrationLimits::of(&guest::cluster(state)?.hvparams_of(instance));
     // A busy hypervisor reports a different state, so in case of doubt the guest itself is asked.
-    let may_be_needed = |left: &GuestReport| {
-        limits.post_copy && left.epoch < epoch && left.state != GuestState::Moved
+    let may_be_needed = |leftover: &GuestReport| {
+        limits.post_copy && leftover.epoch < epoch && leftover.state != GuestState::Moved
     };
-    let is_needed = left.is_some_and(|left| is_leaving(left) || may_be_needed(left));
+    let is_needed =
+        leftover.is_some_and(|leftover| is_leaving(leftover) || may_be_needed(leftover));
     Ok(CleanUp {
         post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
         has_to_begin,
@@ -144,8 +146,8 @@ pub(super) fn check(
         home: home.clone(),
         other: other.clone(),
         epoch,
-        is_stopped: moved.is_none() && stays.is_some_and(|stays| !executes(&stays)),
-        left: left.map(|report| report.epoch),
+        is_stopped: moved.is_none() && current.is_some_and(|current| !is_running(&current)),
+        left: leftover.map(|report| report.epoch),
     })
 }
 
@@ -168,9 +170,9 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
             epoch: plan.epoch,
             stopped: true,
         };
-        let act = guest::change(instance.uuid, instance.serial, change);
+        let action = guest::change(instance.uuid, instance.serial, change);
         let name = format!("assign the instance to node {}", home.name);
-        script.add(Step::new(name, act).settles());
+        script.add(Step::new(name, action).settles());
     }
     if let Some(limits) = plan.post_copy {
         let split = Split { instance, source: other.uuid, target: home, epoch: plan.epoch, limits };
@@ -181,9 +183,9 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     script.say(format!("* closing instance disks on node {}", other.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
     if plan.is_stopped {
-        let act = Act::call(home.uuid, resume(instance, plan.epoch));
+        let action = Act::call(home.uuid, resume(instance, plan.epoch));
         let name = format!("resume instance {} on node {}", instance.name, home.name);
-        script.add(Step::new(name, act));
+        script.add(Step::new(name, action));
     }
     script.add_all(Replicas::of(instance, other.uuid).follow());
     script.add_all(Replicas::of(instance, home.uuid).use_alone());

@@ -48,14 +48,14 @@ pub struct Migration {
     /// The first lines of the job log.
     notes: Vec<String>,
     /// Whether an allocator chose the target node.
-    chosen: bool,
+    uses_allocator: bool,
 }
 
 impl Migration {
     /// Adds the log message about the automatically chosen target node.
-    pub(super) fn chosen(mut self, says: String) -> Self {
-        self.notes.insert(0, says);
-        self.chosen = true;
+    pub(super) fn chosen(mut self, message: String) -> Self {
+        self.notes.insert(0, message);
+        self.uses_allocator = true;
         self
     }
 
@@ -89,7 +89,7 @@ pub(super) fn check(
     }
     crate::steps::growth::check_finished(instance)?;
     let mut notes = Vec::new();
-    notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
+    notes.extend(check_new_group(state, source, target, instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
     let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
@@ -97,18 +97,19 @@ pub(super) fn check(
         Fault::new(FaultCode::WrongState, text)
     })?;
     let used = movable.report.memory;
-    let least =
+    let required =
         if op.allow_runtime_changes { memory::least(state, instance).min(used) } else { used };
-    let free = guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), least)?;
+    let free =
+        guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), required)?;
     let shrinks_to = free.filter(|free| *free < used);
     let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
     let places = movable.places.clone();
     let dimms = movable.dimms.clone();
     notes.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.wanted_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
-    if let Some(why) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
+    if let Some(reason) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
         let name = &instance.name;
-        let text = format!("Instance {name} cannot migrate live: {why}; use --non-live");
+        let text = format!("Instance {name} cannot migrate live: {reason}; use --non-live");
         return Err(Fault::new(FaultCode::WrongState, text));
     }
     // The default machine type of the new node may differ from that of the running guest.
@@ -133,7 +134,7 @@ pub(super) fn check(
         spec: GuestSpec { hvparams, places, dimms, balloon, cpu_level, ..spec },
         shrinks_to,
         notes,
-        chosen: false,
+        uses_allocator: false,
     })
 }
 
@@ -153,7 +154,7 @@ fn check_versions(
         Ok(known.map(|(_, version)| version.clone()).unwrap_or_default())
     };
     let to = version(target)?;
-    let (from, why) = match &guest.fits {
+    let (from, reason) = match &guest.fits {
         FittingVersions::All => return Ok(Vec::new()),
         FittingVersions::Same | FittingVersions::Among(_) => (version(source)?, None),
         FittingVersions::Below { why, .. } => (guest.version.clone(), Some(why)),
@@ -167,9 +168,9 @@ fn check_versions(
         return Ok(Vec::new());
     }
     if !op.ignore_hvversions {
-        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let text = format!(
-            "Unsupported migration between hypervisor versions ({from} to {to}){why}; use \
+            "Unsupported migration between hypervisor versions ({from} to {to}){reason}; use \
              --ignore-hvversions to try anyway"
         );
         return Err(Fault::new(FaultCode::WrongState, text));
@@ -201,8 +202,10 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
     script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
-    script.add(split.map_or_else(|| Step::new(name, arrives), |it| it.resume()).settles());
+    let resume_action = Act::call(target.uuid, resume(instance, spec.epoch));
+    script.add(
+        split.map_or_else(|| Step::new(name, resume_action), |split| split.resume()).settles(),
+    );
     script.add(give(instance, source, target, spec.epoch, true));
     if let Some(split) = split {
         split.send_rest(&mut script, done);
@@ -213,15 +216,15 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(Replicas::of(instance, source.uuid).follow());
     script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
     script.add_all(Replicas::of(instance, target.uuid).use_alone());
-    script.steps_of(instance, target, plan.chosen)
+    script.steps_of(instance, target, plan.uses_allocator)
 }
 
 /// Records that the target's replicas take over. Both sides are primary at this point, so both
 /// would ask to write alone if the link failed now.
 fn hand_over_replicas(plan: &Migration) -> Option<Step> {
-    let back = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
+    let undo = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
     let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
-    Some(step.undone_by(Act::Config(back)))
+    Some(step.undone_by(Act::Config(undo)))
 }
 
 /// Adds the steps that start a guest on the target node, which then waits for the memory.
@@ -232,8 +235,8 @@ fn prepare(plan: &Migration, script: &mut Script) {
         script.add(balloon_step(instance, memory));
     }
     script.say(format!("* preparing {} to accept the instance", target.name));
-    let stays = Act::call(source.uuid, resume(instance, instance.run_epoch));
-    script.add(reserve_epoch(plan).undone_by(stays));
+    let resume_source = Act::call(source.uuid, resume(instance, instance.run_epoch));
+    script.add(reserve_epoch(plan).undone_by(resume_source));
     let with_disks = with_disks::is_needed(instance);
     let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
     let name = format!("accept instance {} on node {}", instance.name, target.name);
@@ -315,18 +318,18 @@ fn open_both(plan: &Migration, script: &mut Script) {
 fn reserve_epoch(plan: &Migration) -> Step {
     let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
     let change = InstanceChange::BeginMigration(open);
-    let act = guest::change(plan.instance.uuid, plan.instance.serial, change);
-    Step::new("reserve an epoch for the migrated guest", act)
+    let action = guest::change(plan.instance.uuid, plan.instance.serial, change);
+    Step::new("reserve an epoch for the migrated guest", action)
 }
 
 /// Returns the call that stops the incoming guest. Replicas are released by their own undo steps.
 fn take_back(plan: &Migration) -> InstanceStop {
-    let whole = |disk: &&Volume| disk.replica.is_none();
+    let is_unreplicated = |disk: &&Volume| disk.replica.is_none();
     InstanceStop {
         instance: plan.instance.uuid,
         hypervisor: plan.instance.hypervisor(),
         timeout: Millis(0),
         epoch: Some(plan.spec.epoch),
-        disks: plan.spec.disks.iter().filter(whole).cloned().collect(),
+        disks: plan.spec.disks.iter().filter(is_unreplicated).cloned().collect(),
     }
 }

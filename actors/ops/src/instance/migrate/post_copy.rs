@@ -32,8 +32,9 @@ pub(super) struct Split<'a> {
 
 /// Returns the progress reports that the calls of one stage have returned so far.
 pub(super) fn reports(done: &[StepRecord], stage: MigrationStage) -> impl Iterator<Item = Sending> {
-    let is_of_stage =
-        move |it: &&StepRecord| it.call::<InstanceMigrate>().is_some_and(|it| it.stage == stage);
+    let is_of_stage = move |record: &&StepRecord| {
+        record.call::<InstanceMigrate>().is_some_and(|call| call.stage == stage)
+    };
     done.iter().filter(is_of_stage).filter_map(StepRecord::answer::<InstanceMigrate>).copied()
 }
 
@@ -75,10 +76,10 @@ impl Split<'_> {
             Step::new("send the rest of the memory", Act::call(self.source, call))
         };
         // Each transfer follows a resume call, whose answer may be that no memory is missing.
-        let mut needs = done.iter().filter(|it| it.call::<InstanceResume>().is_some());
+        let mut resumes = done.iter().filter(|record| record.call::<InstanceResume>().is_some());
         let mut reports = reports(done, MigrationStage::Rest);
         for n_reports in 0.. {
-            if needs.next().and_then(StepRecord::answer::<InstanceResume>) == Some(&false) {
+            if resumes.next().and_then(StepRecord::answer::<InstanceResume>) == Some(&false) {
                 break;
             }
             script.add(send(n_reports));

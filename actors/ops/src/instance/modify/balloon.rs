@@ -20,7 +20,7 @@ pub(super) fn change(
     facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), Fault> {
-    let Some(wanted) = op.runtime_mem else { return Ok(()) };
+    let Some(requested) = op.runtime_mem else { return Ok(()) };
     let node = guest::primary(state, &plan.old)?;
     let report = guest::running(facts, &plan.old, node)?.filter(|_| plan.runs);
     let used = report.map(|report| report.memory).ok_or_else(|| {
@@ -30,26 +30,27 @@ pub(super) fn change(
         ))
     })?;
     let spec = guest::spec(state, &plan.new, plan.new.run_epoch)?;
-    let least = memory::least(state, &plan.new);
-    let most = spec.memory;
-    if wanted.0 == 0 || wanted > most || (wanted < least && !op.force) {
+    let minmem = memory::least(state, &plan.new);
+    let maxmem = spec.memory;
+    if requested.0 == 0 || requested > maxmem || (requested < minmem && !op.force) {
         return Err(wrong_input(format!(
-            "runtime_mem: instance {} must have between {least} (minmem) and {most} (maxmem), not \
-             {wanted}",
+            "runtime_mem: instance {} must have between {minmem} (minmem) and {maxmem} (maxmem), \
+             not {requested}",
             plan.old.name
         )));
     }
-    if wanted > used && !op.force {
+    if requested > used && !op.force {
         // Ask for more than any reservation, so that the instance's own reservation is ignored
         // while those of other instances still count.
         let info = need(facts, node, &Question::node())?;
-        let room = memory::free_for(state, node.uuid, info, (plan.old.uuid, MiB(u64::MAX)));
-        if wanted > room {
-            let text = format!("node {} only has {room} for instance {}", node.name, plan.old.name);
+        let available = memory::free_for(state, node.uuid, info, plan.old.uuid, MiB(u64::MAX));
+        if requested > available {
+            let text =
+                format!("node {} only has {available} for instance {}", node.name, plan.old.name);
             return Err(Fault::new(FaultCode::InsufficientResources, text));
         }
     }
-    plan.show("runtime_memory", wanted.0);
+    plan.show("runtime_memory", requested.0);
     Ok(())
 }
 
@@ -59,13 +60,14 @@ pub(super) fn below_minimum(
     plan: &Plan,
     state: &ClusterState,
 ) -> Option<String> {
-    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch).ok());
-    let given_up = old?.memory.0.saturating_sub(plan.running_memory.0);
-    let has = new?.memory.0.saturating_sub(given_up);
-    let least = memory::least(state, &plan.new);
+    let old = guest::spec(state, &plan.old, plan.old.run_epoch).ok()?;
+    let new = guest::spec(state, &plan.new, plan.new.run_epoch).ok()?;
+    let ballooned = old.memory.0.saturating_sub(plan.running_memory.0);
+    let remaining = new.memory.0.saturating_sub(ballooned);
+    let minmem = memory::least(state, &plan.new);
     let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
-    (matters && given_up > 0 && has < least.0).then(|| {
-        format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", least.0)
+    (matters && ballooned > 0 && remaining < minmem.0).then(|| {
+        format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", minmem.0)
     })
 }
 

@@ -63,7 +63,7 @@ fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instan
     let old = guest::find(state, &op.instance_name)?;
     let defaults = guest::defaults(state, old.primary)?;
     check_enabled(template, defaults.cluster)?;
-    let holds_data = |it: DiskTemplate| it.rules().kind != DiskKind::Record;
+    let holds_data = |template: DiskTemplate| template.rules().kind != DiskKind::Record;
     if old.disks.is_empty() || template == old.disk_template {
         return Err(wrong_input(format!(
             "instance {} has template {}",
@@ -83,19 +83,24 @@ fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instan
     let secondary = secondary.map(|node| node.uuid);
     let mut new = Instance { disk_template, secondary, ..Instance::clone(old) };
     for disk in &mut new.disks {
-        disk.location = locate((op, state), (old, disk), template)?;
+        disk.location = locate(op, state, old, disk, template)?;
     }
     Ok(Some(new))
 }
 
 fn locate(
-    (op, state): (&InstanceSetParams, &ClusterState),
-    (old, disk): (&Instance, &Disk),
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    old: &Instance,
+    disk: &Disk,
     template: DiskTemplate,
 ) -> Result<DiskLocation, Fault> {
     let defaults = guest::defaults(state, old.primary)?;
-    let own = old.disks.get(disk.index as usize).map(|it| it.location.logical_volumes());
-    let kept = own.and_then(|all| all.first().copied()).filter(|_| is_in_place(old, template));
+    let old_volumes =
+        old.disks.get(disk.index as usize).map(|old_disk| old_disk.location.logical_volumes());
+    let kept = old_volumes
+        .and_then(|volumes| volumes.first().copied())
+        .filter(|_| is_in_place(old, template));
     let pool = kept.map_or((template.rules().pool)(defaults.cluster), |(group, _)| group);
     let uuid = disk.uuid;
     let index = disk.index;
@@ -137,14 +142,14 @@ pub(super) fn queries(
     let primary = guest::primary(state, old)?.uuid;
     let sizes = sources(old, new.disk_template)
         .into_iter()
-        .map(|it| (primary, Question::disk_room(it).into()));
+        .map(|volume| (primary, Question::disk_room(volume).into()));
     let sizes =
         sizes.chain(disk_sizes::queries(old).into_iter().filter(|_| old.secondary.is_some()));
     let space = Space::of(&new.disks);
-    let rooms = creating(old, &new).flat_map(|node| space.queries(node));
+    let space_queries = creating(old, &new).flat_map(|node| space.queries(node));
     Ok(guest::elsewhere_queries(state, old)
         .chain(sizes)
-        .chain(rooms)
+        .chain(space_queries)
         .chain(replica_checks::queries(state, old))
         .collect())
 }
@@ -173,8 +178,9 @@ pub(super) fn change(
         disk.size = size_of_copy(facts, &plan.node, volume)?;
     }
     let space = Space::of(&new.disks);
-    let mut nodes = creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node));
-    nodes.try_for_each(|node| space.check(facts, node))?;
+    for node in creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node)) {
+        space.check(facts, node)?;
+    }
     if is_in_place(&plan.old, new.disk_template) {
         links::wire(state, facts, &mut new)?;
         in_place(state, &disk_sizes::measured(facts, &plan.node, &plan.old)?, &new, plan);
@@ -183,7 +189,7 @@ pub(super) fn change(
         for disk in &mut new.disks {
             disk.origin = Some(disk.lasting_id());
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
-            disk.location = locate((op, state), (&plan.old, disk), new.disk_template)?;
+            disk.location = locate(op, state, &plan.old, disk, new.disk_template)?;
         }
         links::wire(state, facts, &mut new)?;
         by_copy(&new, plan);
@@ -198,16 +204,16 @@ pub(super) fn change(
 /// Returns the steps that verify that the primary replicas are current. The secondary replicas are
 /// connected first, because a primary replica cannot tell on its own.
 fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
-    let other = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
+    let connects = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
     let checks = Replicas::of(old, old.primary).change(&ReplicaChange::Verify);
-    other.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
+    connects.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
 }
 
 /// Plans an in-place conversion. `measured` has the disk sizes that the guest has seen.
-fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Plan) {
+fn in_place(state: &ClusterState, measured: &Instance, new: &Instance, plan: &mut Plan) {
     let old = &plan.old;
-    let other = guest::online_secondary(state, old).map(|node| node.uuid);
-    plan.before.extend(check_source(old, other));
+    let old_secondary = guest::online_secondary(state, old).map(|node| node.uuid);
+    plan.before.extend(check_source(old, old_secondary));
     // This fails while a disk is mounted.
     plan.before.extend(steps_on(old, old.primary, false));
     if let Some(secondary) = new.secondary {
@@ -217,12 +223,13 @@ fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Pl
         return;
     }
     // The guest can now read the padding that DRBD hid from it.
-    for (disk, volume) in used.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes) {
+    for (disk, volume) in measured.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes)
+    {
         plan.before.extend(wipe_parts(&volume, disk.size, new.primary));
     }
-    if let Some(other) = other {
-        let replicas = old.volumes(other).into_iter();
-        plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
+    if let Some(old_secondary) = old_secondary {
+        let replicas = old.volumes(old_secondary).into_iter();
+        plan.after.extend(replicas.map(|disk| discard("the replica of disk", old_secondary, disk)));
     } else {
         plan.lines.push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
     }

@@ -30,13 +30,13 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
 
 fn check_changes<V: Default + PartialEq>(
     field: &str,
-    all: &[DeviceChange<V>],
+    changes: &[DeviceChange<V>],
 ) -> Result<(), Fault> {
     use DeviceAction::{Add, Attach, Detach, Modify, Remove};
-    if all.len() > CHANGES_MAX {
+    if changes.len() > CHANGES_MAX {
         return Err(wrong_input(format!("{field}: at most {CHANGES_MAX} changes at once")));
     }
-    for DeviceChange { action, device, values } in all {
+    for DeviceChange { action, device, values } in changes {
         let problem = match (action, device, *values == V::default()) {
             (Add | Attach, DeviceRef::Name(_), _) => "a new device needs an index, not a name",
             (Modify, _, true) => "nothing to change was given",
@@ -55,15 +55,17 @@ pub(super) fn position<V>(
     devices: &[(Option<&String>, Uuid)],
 ) -> Result<usize, Fault> {
     let adds = matches!(change.action, DeviceAction::Add | DeviceAction::Attach);
-    let n_places = devices.len() + usize::from(adds);
-    let found = match &change.device {
-        DeviceRef::Index(-1) => n_places.checked_sub(1),
-        DeviceRef::Index(index) => usize::try_from(*index).ok().filter(|index| *index < n_places),
-        DeviceRef::Name(wanted) => {
-            devices.iter().position(|(name, id)| *name == Some(wanted) || id.to_string() == *wanted)
+    let n_positions = devices.len() + usize::from(adds);
+    let index = match &change.device {
+        DeviceRef::Index(-1) => n_positions.checked_sub(1),
+        DeviceRef::Index(index) => {
+            usize::try_from(*index).ok().filter(|index| *index < n_positions)
         }
+        DeviceRef::Name(requested) => devices
+            .iter()
+            .position(|(name, id)| *name == Some(requested) || id.to_string() == *requested),
     };
-    found.ok_or_else(|| match (&change.device, devices.len()) {
+    index.ok_or_else(|| match (&change.device, devices.len()) {
         (_, 0) if !adds => wrong_input(format!("the instance has no {kind}s")),
         (device, n_devices) => wrong_input(format!(
             "the instance has no {kind} {device}; number of {kind}s: {n_devices}"
@@ -81,23 +83,26 @@ pub(super) fn change_nics(
     let instance = Some(plan.old.uuid);
     let conflicts_check = op.conflicts_check;
     let wiring = Wiring { state, facts, defaults, instance, conflicts_check };
-    let talks = op.instance_communication.map(|it| communication::change(state, &plan.old, it));
-    let talks = talks.transpose()?.flatten();
-    if plan.runs && talks.as_ref().is_some_and(|it| it.action == DeviceAction::Add) {
+    let communication_change =
+        op.instance_communication.map(|enabled| communication::change(state, &plan.old, enabled));
+    let communication_change = communication_change.transpose()?.flatten();
+    if plan.runs
+        && communication_change.as_ref().is_some_and(|change| change.action == DeviceAction::Add)
+    {
         plan.lines.push(" - INFO: The metadata service answers after the next start".to_owned());
     }
-    for (number, change) in op.nics.iter().chain(&talks).enumerate() {
+    for (number, change) in op.nics.iter().chain(&communication_change).enumerate() {
         let nics = &mut plan.new.nics;
         let known: Vec<_> = nics.iter().map(|nic| (nic.name.as_ref(), nic.uuid.0)).collect();
-        let at = position("interface", change, &known)?;
-        let old = (change.action != DeviceAction::Add).then(|| nics.remove(at));
-        plan.touched.push(format!("nic/{at}"));
+        let index = position("interface", change, &known)?;
+        let old = (change.action != DeviceAction::Add).then(|| nics.remove(index));
+        plan.touched.push(format!("nic/{index}"));
         if change.action == DeviceAction::Remove {
-            plan.show(format!("NIC/{at}"), "remove");
+            plan.show(format!("NIC/{index}"), "remove");
             continue;
         }
-        let nic = wiring.nic((number, &change.values), old.as_ref(), &plan.new.nics);
-        let nic = nic.map_err(|fault| of_nic(at, fault))?;
+        let nic = wiring.nic(number, &change.values, old.as_ref(), &plan.new.nics);
+        let nic = nic.map_err(|fault| of_nic(index, fault))?;
         let params = defaults.nic_parameters(&nic);
         let network = nic.network.and_then(|id| state.name_of(id.0));
         let values = [
@@ -109,21 +114,20 @@ pub(super) fn change_nics(
         ];
         if old.is_none() {
             let values = values.map(|(key, value)| format!("{key}={value}"));
-            plan.show(format!("nic.{at}"), format!("add:{}", values.join(",")));
+            plan.show(format!("nic.{index}"), format!("add:{}", values.join(",")));
         } else {
-            let all = values.into_iter().chain(other_values(&nic, params.vlan));
-            for (key, value) in all.filter(|(key, _)| is_given(&change.values, key)) {
-                plan.show(format!("nic.{key}/{at}"), value);
+            let shown = values.into_iter().chain(other_values(&nic, params.vlan));
+            for (key, value) in shown.filter(|(key, _)| is_given(&change.values, key)) {
+                plan.show(format!("nic.{key}/{index}"), value);
             }
         }
-        plan.new.nics.insert(at, nic);
+        plan.new.nics.insert(index, nic);
     }
-    match plan.new.nics.len() {
-        n_nics if n_nics > NICS_MAX => {
-            Err(wrong_input(format!("{n_nics} interfaces, at most {NICS_MAX}")))
-        }
-        _ => Ok(()),
+    let n_nics = plan.new.nics.len();
+    if n_nics > NICS_MAX {
+        return Err(wrong_input(format!("{n_nics} interfaces, at most {NICS_MAX}")));
     }
+    Ok(())
 }
 
 /// Formats a missing value as `None`, as Ganeti does.

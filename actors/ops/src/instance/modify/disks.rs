@@ -70,11 +70,12 @@ pub(super) fn lock(op: &InstanceSetParams) -> Option<(LockName, LockMode)> {
 
 /// Returns the template of the disks that the opcode creates.
 fn new_template(op: &InstanceSetParams, instance: &Instance, cluster: &Cluster) -> DiskTemplate {
-    let fits = |it: &DiskTemplate| *it != DiskTemplate::Diskless && !it.is_mirrored();
+    let fits =
+        |template: &DiskTemplate| *template != DiskTemplate::Diskless && !template.is_mirrored();
     let default = || cluster.enabled_disk_templates.iter().copied().find(fits);
-    let named = op.disks.iter().find_map(|change| change.values.dev_type);
-    let own = instance.disks.first().map(Disk::template);
-    named.or(own).or_else(default).unwrap_or(DiskTemplate::Diskless)
+    let requested = op.disks.iter().find_map(|change| change.values.dev_type);
+    let current = instance.disks.first().map(Disk::template);
+    requested.or(current).or_else(default).unwrap_or(DiskTemplate::Diskless)
 }
 
 fn pool<'a>(values: &'a DiskValues, template: DiskTemplate, cluster: &'a Cluster) -> &'a str {
@@ -90,8 +91,9 @@ fn needed<'a>(
 ) -> impl Iterator<Item = (&'a str, MiB, Question<MiB>)> + use<'a> {
     let mut needed = BTreeMap::new();
     let template = new_template(op, instance, cluster);
-    let takes_room = template.rules().kind != DiskKind::Record;
-    for change in op.disks.iter().filter(|it| takes_room && it.action == DeviceAction::Add) {
+    let takes_space = template.rules().kind != DiskKind::Record;
+    for change in op.disks.iter().filter(|change| takes_space && change.action == DeviceAction::Add)
+    {
         let sum = needed.entry(pool(&change.values, template, cluster)).or_insert(MiB(0));
         sum.0 = sum.0.saturating_add(change.values.size.unwrap_or_default().0);
     }
@@ -109,8 +111,8 @@ pub(super) fn queries(
     guest::primary(state, instance)?;
     guest::secondary(state, instance)?;
     let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
-    for (_, _, room) in needed(op, instance, guest::cluster(state)?) {
-        queries.extend(instance.nodes().map(|node| (node, room.clone().into())));
+    for (_, _, query) in needed(op, instance, guest::cluster(state)?) {
+        queries.extend(instance.nodes().map(|node| (node, query.clone().into())));
     }
     Ok(queries)
 }
@@ -124,66 +126,70 @@ pub(super) fn change(
     let defaults = guest::defaults(state, plan.old.primary)?;
     let template = new_template(op, &plan.old, defaults.cluster);
     for (number, change) in (0..).zip(&op.disks) {
-        let known: Vec<_> = plan.new.disks.iter().map(|it| (it.name.as_ref(), it.uuid.0)).collect();
-        let at = position("disk", change, &known)?;
+        let known: Vec<_> =
+            plan.new.disks.iter().map(|disk| (disk.name.as_ref(), disk.uuid.0)).collect();
+        let list_index = position("disk", change, &known)?;
         let values = &change.values;
-        plan.touched.push(format!("disk/{at}"));
+        plan.touched.push(format!("disk/{list_index}"));
         let (verb, disk) = match change.action {
             DeviceAction::Add => {
                 let uuid = DiskUuid(guest::derived(facts, "disk", number));
-                ("add", new_disk((uuid, at, template), (op, values), &plan.old, defaults)?)
+                ("add", new_disk(op, values, uuid, list_index, template, &plan.old, defaults)?)
             }
-            DeviceAction::Attach => ("attach", attach(values, at, state, plan)?),
+            DeviceAction::Attach => ("attach", attach(values, list_index, state, plan)?),
             DeviceAction::Modify => {
-                modify(values, at, plan);
+                modify(values, list_index, plan);
                 continue;
             }
             DeviceAction::Remove | DeviceAction::Detach => {
-                take_out(at, change.action == DeviceAction::Detach, plan)?;
+                take_out(list_index, change.action == DeviceAction::Detach, plan)?;
                 continue;
             }
         };
         let size = disk.size.0;
         let mode = disk.mode.as_str();
-        plan.show(format!("disk/{at}"), format!("{verb}:size={size},mode={mode}"));
-        plan.new.disks.insert(at, disk);
+        plan.show(format!("disk/{list_index}"), format!("{verb}:size={size},mode={mode}"));
+        plan.new.disks.insert(list_index, disk);
     }
-    (0..).zip(&mut plan.new.disks).for_each(|(index, disk)| disk.index = index);
+    for (index, disk) in (0..).zip(&mut plan.new.disks) {
+        disk.index = index;
+    }
     follow_template(defaults.cluster, plan)?;
     check_disks(op, state, facts, plan)
 }
 
-fn modify(values: &DiskValues, at: usize, plan: &mut Plan) {
+fn modify(values: &DiskValues, list_index: usize, plan: &mut Plan) {
     if let Some(mode) = values.mode {
-        plan.new.disks[at].mode = mode;
-        plan.show(format!("disk.mode/{at}"), mode.as_str());
+        plan.new.disks[list_index].mode = mode;
+        plan.show(format!("disk.mode/{list_index}"), mode.as_str());
     }
     if values.name.is_some() {
         let name = device_name(values.name.as_ref(), None);
-        plan.show(format!("disk.name/{at}"), or_none(name.as_ref()));
-        plan.new.disks[at].name = name;
+        plan.show(format!("disk.name/{list_index}"), or_none(name.as_ref()));
+        plan.new.disks[list_index].name = name;
     }
 }
 
-fn take_out(at: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
-    let disk = plan.new.disks.remove(at);
+fn take_out(list_index: usize, keeps_data: bool, plan: &mut Plan) -> Result<(), Fault> {
+    let disk = plan.new.disks.remove(list_index);
     let old = &plan.old;
     if keeps_data {
-        if disk.growth.is_some() || old.disks.iter().all(|it| it.uuid != disk.uuid) {
-            let text = format!("disk {at} cannot be detached while it is being created or grown");
+        if disk.growth.is_some() || old.disks.iter().all(|old_disk| old_disk.uuid != disk.uuid) {
+            let text =
+                format!("disk {list_index} cannot be detached while it is being created or grown");
             return Err(wrong_state(text));
         }
         plan.lines.push(format!(" - INFO: The detached disk has the UUID {}", disk.uuid));
         let nodes = old.nodes().filter(|_| !disk.template().is_everywhere()).collect();
         plan.detached.push(DetachedDisk { disk, owner: old.name.clone(), nodes });
     }
-    plan.show(format!("disk/{at}"), if keeps_data { "detach" } else { "remove" });
+    plan.show(format!("disk/{list_index}"), if keeps_data { "detach" } else { "remove" });
     Ok(())
 }
 
 fn attach(
     values: &DiskValues,
-    at: usize,
+    list_index: usize,
     state: &ClusterState,
     plan: &mut Plan,
 ) -> Result<Disk, Fault> {
@@ -201,17 +207,18 @@ fn attach(
         return Err(wrong_input(format!("disk {} is attached twice", disk.uuid)));
     }
     let other = nodes.iter().copied().find(|node| *node != old.primary);
-    let has_other_secondary = plan.new.secondary.is_some_and(|own| Some(own) != other);
+    let has_other_secondary = plan.new.secondary.is_some_and(|secondary| Some(secondary) != other);
     if !nodes.is_empty() && (!nodes.contains(&old.primary) || has_other_secondary) {
-        let names = some_names(nodes.iter().map(|it| state.name_of_node(*it))).unwrap_or_default();
+        let names =
+            some_names(nodes.iter().map(|node| state.name_of_node(*node))).unwrap_or_default();
         let text = format!("the disk is on {names}, so only an instance there can attach it");
         return Err(wrong_state(text));
     }
-    let index = u32::try_from(at).unwrap_or(u32::MAX);
+    let index = u32::try_from(list_index).unwrap_or(u32::MAX);
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
     // Files are not moved: if the node died after the move, the configuration would lose them.
     if !disk.template().is_files() {
-        plan.before.extend(give_to(old, &mut disk, (owner, &old.name)));
+        plan.before.extend(give_to(old, &mut disk, owner, &old.name));
     }
     plan.attached.push(disk.uuid);
     plan.new.secondary = plan.new.secondary.or(other);
@@ -222,24 +229,31 @@ fn find_detached<'a>(
     values: &DiskValues,
     state: &'a ClusterState,
 ) -> Result<&'a DetachedDisk, Fault> {
-    let is_it = |it: &Disk| values.uuid.map_or(it.name == values.name, |uuid| uuid == it.uuid);
-    let found: Vec<_> = state.detached.values().filter(|it| is_it(&it.disk)).collect();
-    let wanted = values.name.clone().unwrap_or_else(|| or_none(values.uuid));
-    let (code, problem) = match found.as_slice() {
-        [one] => return Ok(one),
-        [] => (FaultCode::UnknownEntity, format!("there is no detached disk {wanted}")),
-        _ => (FaultCode::WrongInput, format!("several detached disks are named {wanted}")),
+    let is_requested =
+        |disk: &Disk| values.uuid.map_or(disk.name == values.name, |uuid| uuid == disk.uuid);
+    let matching: Vec<_> =
+        state.detached.values().filter(|detached| is_requested(&detached.disk)).collect();
+    let requested = values.name.clone().unwrap_or_else(|| or_none(values.uuid));
+    let (code, problem) = match matching.as_slice() {
+        [detached] => return Ok(detached),
+        [] => (FaultCode::UnknownEntity, format!("there is no detached disk {requested}")),
+        _ => (FaultCode::WrongInput, format!("several detached disks are named {requested}")),
     };
     Err(Fault::new(code, format!("{problem}; `gnt-cluster info` lists them with their UUIDs")))
 }
 
 fn new_disk(
-    (uuid, at, template): (DiskUuid, usize, DiskTemplate),
-    (op, values): (&InstanceSetParams, &DiskValues),
+    op: &InstanceSetParams,
+    values: &DiskValues,
+    uuid: DiskUuid,
+    list_index: usize,
+    template: DiskTemplate,
     instance: &Instance,
     defaults: Defaults<'_>,
 ) -> Result<Disk, Fault> {
-    if template == DiskTemplate::Diskless || values.dev_type.is_some_and(|it| it != template) {
+    if template == DiskTemplate::Diskless
+        || values.dev_type.is_some_and(|dev_type| dev_type != template)
+    {
         return Err(wrong_input("disks: dev_type must be one enabled template that has disks"));
     }
     if template.is_mirrored() && instance.secondary.is_none() {
@@ -258,13 +272,13 @@ fn new_disk(
     {
         request.ext_params = first.location.provider_options();
     }
-    check_disk(template, at, &request)?;
-    let index = u32::try_from(at).unwrap_or(u32::MAX);
+    check_disk(template, list_index, &request)?;
+    let index = u32::try_from(list_index).unwrap_or(u32::MAX);
     let pool = pool(values, template, defaults.cluster);
     // A new file goes next to the existing ones, which may be in a custom directory.
     let first = instance.disks.first().map(|first| first.location.pool());
-    let below = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
-    let directory = below.and_then(|below| below.rsplitn(3, '/').nth(2));
+    let relative = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
+    let directory = relative.and_then(|relative| relative.rsplitn(3, '/').nth(2));
     let ext_params = &request.ext_params;
     let new =
         NewDisk { uuid, index, instance: &instance.name, pool, directory, ext_params, defaults };
@@ -285,7 +299,8 @@ fn new_disk(
 /// Sets the instance's disk template to match its disks.
 fn follow_template(cluster: &Cluster, plan: &mut Plan) -> Result<(), Fault> {
     let template = plan.new.disks.first().map_or(DiskTemplate::Diskless, Disk::template);
-    if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|it| *it != template) {
+    if let Some(other) = plan.new.disks.iter().map(Disk::template).find(|other| *other != template)
+    {
         let text =
             format!("an instance cannot have disks of two templates: {template} and {other}");
         return Err(wrong_input(text));
@@ -310,13 +325,17 @@ fn check_disks(
         return Err(wrong_input(format!("{} disks, at most {DISKS_MAX}", new.disks.len())));
     }
     let names: Vec<&String> = new.disks.iter().filter_map(|disk| disk.name.as_ref()).collect();
-    if let Some((_, name)) = names.iter().enumerate().find(|(at, it)| names[..*at].contains(it)) {
+    if let Some((_, name)) =
+        names.iter().enumerate().find(|(index, name)| names[..*index].contains(name))
+    {
         return Err(wrong_input(format!("two disks of the instance would have the name {name}")));
     }
     // The next start would overwrite the data of a disk that was renamed to a firmware name.
     let is_repurposed = |disk: &&Disk| {
         disk.is_firmware()
-            && old.disks.iter().any(|it| it.uuid == disk.uuid && it.firmware() != disk.firmware())
+            && old.disks.iter().any(|old_disk| {
+                old_disk.uuid == disk.uuid && old_disk.firmware() != disk.firmware()
+            })
     };
     if let Some(name) = new.disks.iter().find(is_repurposed).and_then(|disk| disk.name.as_ref()) {
         return Err(wrong_input(format!(
@@ -328,13 +347,14 @@ fn check_disks(
         Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
         None => {}
     }
-    for (pool, needed, room) in needed(op, old, guest::cluster(state)?) {
+    for (pool, needed, query) in needed(op, old, guest::cluster(state)?) {
         for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
-            let free = need(facts, node, &room)?;
+            let free = need(facts, node, &query)?;
             let node = &node.name;
             if *free < needed {
                 return Err(crate::steps::links::no_room(
-                    (old.disk_template, pool),
+                    old.disk_template,
+                    pool,
                     node,
                     needed,
                     *free,

@@ -26,11 +26,10 @@ pub(super) struct Plug {
 
 /// Returns all hotplug changes. Removals come first, so that their slots are free again.
 pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
-    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
-    let old = old?;
-    let new = new?;
-    let is_in = |nic: &Nic, all: &[Nic]| {
-        all.iter().any(|it| *it == Nic { name: it.name.clone(), ..nic.clone() })
+    let old = guest::spec(state, &plan.old, plan.old.run_epoch)?;
+    let new = guest::spec(state, &plan.new, plan.new.run_epoch)?;
+    let is_in = |nic: &Nic, nics: &[Nic]| {
+        nics.iter().any(|other| *other == Nic { name: other.name.clone(), ..nic.clone() })
     };
     let mut plugs = Vec::new();
     let mut add = |kind: &str, index: usize, change| {
@@ -44,7 +43,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
     // A guest that is about to get UEFI or a TPM would see the firmware disk as an ordinary disk.
-    for disk in only_in(&plan.new, &plan.old).filter(|it| !plan.switches && !it.is_firmware()) {
+    for disk in only_in(&plan.new, &plan.old).filter(|disk| !plan.switches && !disk.is_firmware()) {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
@@ -115,8 +114,9 @@ pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
 pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
     let has_other_mode = |index: &str| {
         let new = plan.new.disks.iter().find(|disk| disk.index.to_string() == index);
-        let differs =
-            |new: &Disk| plan.old.disks.iter().any(|it| it.uuid == new.uuid && it.mode != new.mode);
+        let differs = |new: &Disk| {
+            plan.old.disks.iter().any(|old| old.uuid == new.uuid && old.mode != new.mode)
+        };
         new.is_some_and(differs)
     };
     let is_for_guest = |name: &&String| match name.split_once('/') {

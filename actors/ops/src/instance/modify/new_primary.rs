@@ -45,7 +45,7 @@ pub(super) fn change(
             old.name
         )));
     }
-    let warning = check_new_group(state, (&plan.node, target), old, op.ignore_ipolicy)?;
+    let warning = check_new_group(state, &plan.node, target, old, op.ignore_ipolicy)?;
     plan.lines.extend(warning);
     match need(facts, target, &Question::can_run(guest::spec_on(state, old, target)?)) {
         Err(fault) if op.force => plan.lines.push(format!(" - WARNING: {}", fault.one_line())),

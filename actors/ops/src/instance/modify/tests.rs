@@ -15,36 +15,36 @@ use crate::wrong_state;
 // covers: O48 P18
 #[test]
 fn a_parameter_is_set_and_restored_to_the_default() {
-    let mut rig = Rig::with_running();
-    let result = rig.run(modify(json!({ "beparams": { "memory": 512 } })));
+    let mut fixture = Rig::with_running();
+    let result = fixture.run(modify(json!({ "beparams": { "memory": 512 } })));
     let changes = [["be/memory", "512"], ["needs_restart", "be/maxmem"]];
     assert_eq!(result, json!(changes));
-    assert_eq!(rig.instance().beparams.maxmem, Some(512));
-    rig.run(modify(json!({ "beparams": { "memory": "default" } })));
-    assert_eq!(rig.instance().beparams, Default::default());
+    assert_eq!(fixture.instance().beparams.maxmem, Some(512));
+    fixture.run(modify(json!({ "beparams": { "memory": "default" } })));
+    assert_eq!(fixture.instance().beparams, Default::default());
 }
 
 // covers: O48
 #[test]
-fn what_the_node_cannot_run_needs_force() {
+fn change_that_the_node_cannot_run_needs_force() {
     let mut refusing = Rig::with_running();
     refusing.can_run = Fact::No { reason: "no such bridge".into() };
-    for (rig, maxmem) in [(Rig::with_running(), 100_000), (refusing, 256)] {
+    for (fixture, maxmem) in [(Rig::with_running(), 100_000), (refusing, 256)] {
         let change = |force| modify(json!({ "beparams": { "maxmem": maxmem }, "force": force }));
-        assert!(rig.refusal(change(false)).1.ends_with("--force makes the change anyway"));
-        rig.check(&change(true)).expect("forced");
+        assert!(fixture.refusal(change(false)).1.ends_with("--force makes the change anyway"));
+        fixture.check(&change(true)).expect("forced");
     }
 }
 
 // covers: O117
 #[test]
-fn each_change_of_disks_sees_those_before_it() {
-    let mut rig = Rig::with_instance();
-    let kept = rig.instance().disks[1].uuid;
+fn disk_changes_are_applied_in_order() {
+    let mut fixture = Rig::with_instance();
+    let kept = fixture.instance().disks[1].uuid;
     let add = json!({ "size": 64, "name": "data" });
     let disks = json!([["remove", 0, {}], ["add", -1, add], ["modify", "data", { "mode": "ro" }]]);
-    rig.run(modify(json!({ "disks": disks })));
-    let disks = &rig.instance().disks;
+    fixture.run(modify(json!({ "disks": disks })));
+    let disks = &fixture.instance().disks;
     assert_eq!((disks[0].uuid, disks[0].index), (kept, 0));
     assert_eq!((disks[1].index, disks[1].size.0, disks[1].mode.as_str()), (1, 64, "ro"));
     assert!(disks[1].location.pool().starts_with("/srv/disks/web1/"), "{}", disks[1].location);
@@ -52,34 +52,34 @@ fn each_change_of_disks_sees_those_before_it() {
 
 // covers: O117 C202
 #[test]
-fn a_detached_disk_keeps_its_data_and_its_place_when_another_instance_attaches_it() {
-    let mut rig = with_detached();
-    let kept = rig.state.detached.values().next().expect("detached").disk.uuid;
-    assert_eq!(rig.instance().disks.len(), 1);
-    assert!(rig.nodes.disks.contains_key(&(node_id(2), kept)));
-    rig.run(op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" })));
+fn detached_disk_keeps_its_data_and_path_when_attached() {
+    let mut fixture = with_detached();
+    let kept = fixture.state.detached.values().next().expect("detached").disk.uuid;
+    assert_eq!(fixture.instance().disks.len(), 1);
+    assert!(fixture.nodes.disks.contains_key(&(node_id(2), kept)));
+    fixture.run(op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" })));
     let attach = json!({ "instance_name": "db1", "disks": [["attach", 0, { "name": "data" }]] });
-    rig.run(op("INSTANCE_SET_PARAMS", attach));
-    let disk = &rig.state.find_instance("db1").expect("renamed").disks[0];
+    fixture.run(op("INSTANCE_SET_PARAMS", attach));
+    let disk = &fixture.state.find_instance("db1").expect("renamed").disks[0];
     assert_eq!((disk.uuid, disk.location.pool()), (kept, "/srv/disks/web1/1"));
-    assert!(rig.state.detached.is_empty());
+    assert!(fixture.state.detached.is_empty());
 }
 
 #[test]
 fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
     let attach = || modify(json!({ "disks": [["attach", { "name": "data" }]] }));
-    let mut rig = with_detached();
-    let steps = all_steps(&attach(), &rig.check(&attach()).expect("planned"));
-    let mut late = rig.clone();
+    let mut fixture = with_detached();
+    let steps = all_steps(&attach(), &fixture.check(&attach()).expect("planned"));
+    let mut late = fixture.clone();
     late.state.detached.clear();
-    let refused = late.act(&steps.last().expect("the change").act).expect_err("another has it");
-    assert!(refused.message.contains("no longer detached"), "{refused}");
-    rig.run(modify(json!({ "pnode": "node3" })));
-    assert!(rig.refusal(attach()).1.starts_with("the disk is on node2"));
+    let fault = late.act(&steps.last().expect("the change").act).expect_err("another has it");
+    assert!(fault.message.contains("no longer detached"), "{fault}");
+    fixture.run(modify(json!({ "pnode": "node3" })));
+    assert!(fixture.refusal(attach()).1.starts_with("the disk is on node2"));
 }
 
 #[test]
-fn attaching_and_addresses_outside_of_networks_have_locks() {
+fn attaching_and_ips_outside_networks_take_locks() {
     let nic = json!(["add", { "ip": "10.9.9.9" }]);
     let op = modify(json!({ "disks": [["attach", { "name": "data" }]], "nics": [nic] }));
     let locks = with_detached().locks(op).concat().join(" ");
@@ -87,53 +87,55 @@ fn attaching_and_addresses_outside_of_networks_have_locks() {
 }
 
 #[test]
-fn an_offline_node_takes_its_detached_disks_with_it() {
-    let mut rig = with_detached();
-    rig.run(crate::samples::remove());
-    rig.change_node(2, |node| node.offline = true);
-    rig.run(op("NODE_REMOVE", json!({ "node_name": "node2" })));
-    assert!(rig.state.detached.is_empty());
+fn removing_an_offline_node_drops_its_detached_disks() {
+    let mut fixture = with_detached();
+    fixture.run(crate::samples::remove());
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.run(op("NODE_REMOVE", json!({ "node_name": "node2" })));
+    assert!(fixture.state.detached.is_empty());
 }
 
 #[test]
 fn a_detached_disk_keeps_its_node_in_the_cluster() {
-    let mut rig = with_detached();
-    rig.run(remove());
-    assert!(rig.refusal(remove_node(2)).1.contains("detached from instance web1"));
+    let mut fixture = with_detached();
+    fixture.run(remove());
+    assert!(fixture.refusal(remove_node(2)).1.contains("detached from instance web1"));
 }
 
 #[test]
 fn an_instance_is_diskless_without_its_last_disk_and_can_get_one_again() {
-    let mut rig = with_mirrored_down();
-    rig.run(modify(json!({ "disks": [["remove", {}], ["remove", {}]], "ignore_ipolicy": true })));
-    let shape = |rig: &Rig| (rig.instance().disk_template, rig.instance().secondary);
-    assert_eq!(shape(&rig), (DiskTemplate::Diskless, None));
-    assert!(rig.nodes.disks.is_empty());
-    rig.run(modify(json!({ "disks": [["add", { "size": 1024 }]] })));
-    assert_eq!(shape(&rig), (DiskTemplate::File, None));
+    let mut fixture = with_mirrored_down();
+    fixture
+        .run(modify(json!({ "disks": [["remove", {}], ["remove", {}]], "ignore_ipolicy": true })));
+    let layout = |fixture: &Rig| (fixture.instance().disk_template, fixture.instance().secondary);
+    assert_eq!(layout(&fixture), (DiskTemplate::Diskless, None));
+    assert!(fixture.nodes.disks.is_empty());
+    fixture.run(modify(json!({ "disks": [["add", { "size": 1024 }]] })));
+    assert_eq!(layout(&fixture), (DiskTemplate::File, None));
     let other = modify(json!({ "disks": [["add", { "size": 1024, "dev_type": "fake" }]] }));
-    assert!(rig.refusal(other).1.contains("two templates"));
+    assert!(fixture.refusal(other).1.contains("two templates"));
 }
 
 #[test]
 fn a_disk_is_not_removed_while_a_guest_may_use_it() {
     let remove = || modify(json!({ "disks": [["remove", {}]], "hotplug": false }));
-    let mut rig = Rig::with_running();
-    assert_eq!(rig.refusal(remove()).0, FaultCode::WrongState);
-    rig.mark(AdminState::Down);
-    assert!(rig.refusal(remove()).1.contains("is running, cannot remove a disk"));
+    let mut fixture = Rig::with_running();
+    assert_eq!(fixture.refusal(remove()).0, FaultCode::WrongState);
+    fixture.mark(AdminState::Down);
+    assert!(fixture.refusal(remove()).1.contains("is running, cannot remove a disk"));
 }
 
 #[test]
-fn an_interface_gives_back_the_addresses_that_it_loses() {
-    let mut rig = with_network(with_movable());
-    rig.run(modify(json!({ "nics": [["add", { "network": "net1", "ip": "pool" }]] })));
-    rig.run(modify(json!({ "nics": [[0, { "ip": "10.0.0.5", "mac": "aa:00:00:00:00:05" }]] })));
-    let used = rig.state.addresses.values().flat_map(|used| used.keys()).map(ToString::to_string);
+fn changing_or_removing_a_nic_frees_its_addresses() {
+    let mut fixture = with_network(with_movable());
+    fixture.run(modify(json!({ "nics": [["add", { "network": "net1", "ip": "pool" }]] })));
+    fixture.run(modify(json!({ "nics": [[0, { "ip": "10.0.0.5", "mac": "aa:00:00:00:00:05" }]] })));
+    let used =
+        fixture.state.addresses.values().flat_map(|used| used.keys()).map(ToString::to_string);
     assert_eq!(used.collect::<Vec<_>>(), ["10.0.0.5"]);
-    assert_eq!(rig.state.macs.keys().collect::<Vec<_>>(), ["aa:00:00:00:00:05"]);
-    rig.run(modify(json!({ "nics": [["remove", {}]] })));
-    assert!(rig.state.addresses.is_empty() && rig.state.macs.is_empty());
+    assert_eq!(fixture.state.macs.keys().collect::<Vec<_>>(), ["aa:00:00:00:00:05"]);
+    fixture.run(modify(json!({ "nics": [["remove", {}]] })));
+    assert!(fixture.state.addresses.is_empty() && fixture.state.macs.is_empty());
 }
 
 #[test]
@@ -142,28 +144,28 @@ fn an_offline_instance_cannot_be_started() {
         Rig::with_running().refusal(modify(json!({ "offline": true }))).0,
         FaultCode::WrongState
     );
-    let mut rig = Rig::with_instance();
-    rig.run(modify(json!({ "offline": true })));
-    assert!(rig.refusal(startup()).1.ends_with("is marked offline"));
-    rig.run(modify(json!({ "offline": false })));
-    rig.run(startup());
+    let mut fixture = Rig::with_instance();
+    fixture.run(modify(json!({ "offline": true })));
+    assert!(fixture.refusal(startup()).1.ends_with("is marked offline"));
+    fixture.run(modify(json!({ "offline": false })));
+    fixture.run(startup());
 }
 
 // covers: O35
 #[test]
-fn a_stopped_instance_takes_its_files_along_to_its_new_name() {
+fn renaming_a_stopped_instance_moves_its_files() {
     let rename = || op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" }));
     assert_eq!(Rig::with_running().refusal(rename()).0, FaultCode::WrongState);
-    let mut rig = Rig::with_instance();
-    rig.run(rename());
-    let renamed = rig.state.find_instance("db1").expect("it has its new name");
+    let mut fixture = Rig::with_instance();
+    fixture.run(rename());
+    let renamed = fixture.state.find_instance("db1").expect("it has its new name");
     assert_eq!(renamed.disks[1].location.pool(), "/srv/disks/db1/1");
-    assert!(rig.state.find_instance("web1").is_err());
+    assert!(fixture.state.find_instance("web1").is_err());
 }
 
 // covers: Z24
 #[test]
-fn a_disk_leaves_the_guest_before_the_configuration_and_joins_it_afterwards() {
+fn disks_are_unplugged_before_the_config_change_and_plugged_after_it() {
     let change = || modify(json!({ "disks": [["remove", 1, {}], ["add", { "size": 64 }]] }));
     let expected = [
         "create disk 1",
@@ -179,12 +181,12 @@ fn a_disk_leaves_the_guest_before_the_configuration_and_joins_it_afterwards() {
 
 #[test]
 fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
-    let mut rig = Rig::with_running();
-    rig.run(modify(json!({ "nics": [["add", {}]] })));
+    let mut fixture = Rig::with_running();
+    fixture.run(modify(json!({ "nics": [["add", {}]] })));
     let renamed = modify(json!({ "nics": [["modify", 0, { "name": "front" }]] }));
-    assert_eq!(rig.step_names(renamed), ["modify instance web1"]);
+    assert_eq!(fixture.step_names(renamed), ["modify instance web1"]);
     let op = modify(json!({ "nics": [["modify", 0, { "link": "br9" }]] }));
-    let plan = rig.check(&op).expect("planned");
+    let plan = fixture.check(&op).expect("planned");
     let steps = all_steps(&op, &plan);
     assert_eq!(steps.len(), 3, "{steps:?}");
     let results = [StepResult::Done(Default::default()), StepResult::Failed(wrong_state("kept"))];
@@ -200,18 +202,18 @@ fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
 #[test]
 fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
     use crate::samples::disks::{convert, with_stopped};
-    let mut rig = with_stopped(DiskTemplate::Plain);
-    let data = |rig: &Rig| rig.instance().disks[0].location.to_string();
-    let volume = data(&rig);
-    let disk = rig.instance().disks[0].uuid;
+    let mut fixture = with_stopped(DiskTemplate::Plain);
+    let data = |fixture: &Rig| fixture.instance().disks[0].location.to_string();
+    let volume = data(&fixture);
+    let disk = fixture.instance().disks[0].uuid;
     // LVM has rounded it up, and the guest may have written to the end.
-    rig.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
-    rig.run(convert(DiskTemplate::Drbd));
-    assert_eq!((data(&rig), rig.instance().disks[0].size.0), (volume.clone(), 1028));
-    assert_eq!(rig.instance().secondary, Some(node_id(3)));
-    rig.run(convert(DiskTemplate::Plain));
-    assert_eq!((data(&rig), rig.instance().secondary), (volume, None));
-    assert!(rig.state.network_ports.is_empty());
+    fixture.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
+    fixture.run(convert(DiskTemplate::Drbd));
+    assert_eq!((data(&fixture), fixture.instance().disks[0].size.0), (volume.clone(), 1028));
+    assert_eq!(fixture.instance().secondary, Some(node_id(3)));
+    fixture.run(convert(DiskTemplate::Plain));
+    assert_eq!((data(&fixture), fixture.instance().secondary), (volume, None));
+    assert!(fixture.state.network_ports.is_empty());
 }
 
 // covers: S112 D120
@@ -232,25 +234,28 @@ fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
 
 // covers: D41 D56
 #[test]
-fn the_link_of_a_disk_follows_the_addresses_of_its_nodes_and_the_parameters_of_the_cluster() {
-    let mut rig = crate::samples::disks::with_drbd();
-    let link = |rig: &Rig| rig.instance().disks[0].location.link().cloned().expect("DRBD");
+fn drbd_link_follows_node_addresses_and_cluster_params() {
+    let mut fixture = crate::samples::disks::with_drbd();
+    let link = |fixture: &Rig| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
     for (node, ip) in [("node1", "10.0.0.1"), ("node3", "10.0.0.3")] {
-        rig.run(op(
+        fixture.run(op(
             "NODE_SET_PARAMS",
             json!({ "node_name": node, "secondary_ip": ip, "force": true }),
         ));
     }
-    rig.run(op("CLUSTER_SET_PARAMS", json!({ "diskparams": { "drbd": { "protocol": "B" } } })));
-    rig.run(crate::samples::migrate());
-    assert_eq!(link(&rig).addresses, ["10.0.0.3", "192.0.2.2"]);
-    assert_eq!(link(&rig).parameters.protocol, Some(gantry_model::config::disks::DrbdProtocol::B));
+    fixture.run(op("CLUSTER_SET_PARAMS", json!({ "diskparams": { "drbd": { "protocol": "B" } } })));
+    fixture.run(crate::samples::migrate());
+    assert_eq!(link(&fixture).addresses, ["10.0.0.3", "192.0.2.2"]);
+    assert_eq!(
+        link(&fixture).parameters.protocol,
+        Some(gantry_model::config::disks::DrbdProtocol::B)
+    );
 }
 
 #[test]
 fn a_restart_is_needed_as_long_as_the_guest_differs_from_its_configuration() {
-    let mut rig = Rig::with_running();
-    let mut set = |vcpus| rig.run(modify(json!({ "beparams": { "vcpus": vcpus } })))[1].clone();
+    let mut fixture = Rig::with_running();
+    let mut set = |vcpus| fixture.run(modify(json!({ "beparams": { "vcpus": vcpus } })))[1].clone();
     let restart = json!(["needs_restart", "be/vcpus"]);
     assert_eq!([set(2), set(2), set(1)], [restart.clone(), restart, json!(null)]);
 }

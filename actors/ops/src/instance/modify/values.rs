@@ -24,10 +24,13 @@ pub(super) fn change(
     for (name, value) in op.beparams.iter().flatten() {
         let names = if name == "memory" { vec!["maxmem", "minmem"] } else { vec![name.as_str()] };
         for name in names {
-            let own = &mut plan.new.beparams;
-            let set =
-                if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
-            set.map_err(|error| guest::refused(&error))?;
+            let beparams = &mut plan.new.beparams;
+            let result = if value == PARAMETER_DEFAULT {
+                beparams.unset(name)
+            } else {
+                beparams.set(name, value)
+            };
+            result.map_err(|error| guest::refused(&error))?;
             plan.touched.push(format!("be/{name}"));
         }
         plan.show(format!("be/{name}"), value);
@@ -41,8 +44,9 @@ pub(super) fn change(
         check_sizes(&plan.new.beparams)?;
         guest::check_parameters(cluster, &plan.new)?;
     }
-    let [old, new] = [&plan.old, &plan.new].map(|it| cluster.hvparams_of(it));
-    plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
+    let old = cluster.hvparams_of(&plan.old);
+    let new = cluster.hvparams_of(&plan.new);
+    plan.lines.extend(firmware::lacks_keys(&plan.old, &old, &plan.new, &new));
     if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
         crate::steps::imaging::find_image(cluster, name)?;
     }
@@ -76,8 +80,8 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
         changed_private(&plan.new.osparams_private, public, &op.osparams_private);
     let new = &plan.new;
     let secret = SecretParams::default();
-    let all = OsParams::new(&new.osparams, &new.osparams_private, &secret);
-    all.check().and_then(|()| all.check_owner(&new.os))
+    let params = OsParams::new(&new.osparams, &new.osparams_private, &secret);
+    params.check().and_then(|()| params.check_owner(&new.os))
 }
 
 fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
@@ -91,7 +95,7 @@ fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> 
         }
         (Some(true), _) => AdminState::Offline,
         (Some(false), AdminState::Offline) => AdminState::Down,
-        (Some(false), present) => present,
+        (Some(false), current) => current,
     };
     plan.note("admin_state", plan.new.admin_state.as_str());
     Ok(())

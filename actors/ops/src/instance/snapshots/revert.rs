@@ -35,12 +35,16 @@ impl LogicalUnit for InstanceRevertSnapshot {
             return Err(wrong_state(text));
         }
         // This revert supersedes an interrupted one if it covers all of that one's disks.
-        let own = &plan.snapshot.disks;
-        let others = plan.instance.snapshots.iter_mut().filter(|it| it.state == Reverting);
-        others
-            .filter(|it| it.disks.iter().all(|id| own.contains(id)))
-            .for_each(|it| it.state = Ready);
-        check_not_reverting(&plan.instance).and(check_finished(instance))?;
+        let reverted_disks = &plan.snapshot.disks;
+        for snapshot in &mut plan.instance.snapshots {
+            if snapshot.state == Reverting
+                && snapshot.disks.iter().all(|id| reverted_disks.contains(id))
+            {
+                snapshot.state = Ready;
+            }
+        }
+        check_not_reverting(&plan.instance)?;
+        check_finished(instance)?;
         guest::check_stopped(state, facts, instance, "revert it")?;
         Ok(plan)
     }

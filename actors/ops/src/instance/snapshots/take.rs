@@ -21,7 +21,7 @@ use crate::{Hook, HookEnv, HookStates, LogicalUnit, wrong_input, wrong_state};
 /// Returns the default name `snapN`, where N is one more than the highest number in use. A name is
 /// therefore not reused while newer snapshots exist.
 fn next_name(instance: &Instance) -> String {
-    let number = |it: &Snapshot| it.name.strip_prefix("snap")?.parse::<u32>().ok();
+    let number = |snapshot: &Snapshot| snapshot.name.strip_prefix("snap")?.parse::<u32>().ok();
     format!(
         "snap{}",
         instance.snapshots.iter().filter_map(number).max().map_or(1, |n| u64::from(n) + 1)
@@ -36,8 +36,9 @@ impl LogicalUnit for InstanceTakeSnapshot {
     type Plan = Subject;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let checked = self.snapshot_name.as_deref().map_or(Ok(()), check_snapshot_name);
-        checked.map_err(|problem| wrong_input(format!("snapshot_name: {problem}")))
+        let Some(name) = self.snapshot_name.as_deref() else { return Ok(()) };
+        check_snapshot_name(name)
+            .map_err(|problem| wrong_input(format!("snapshot_name: {problem}")))
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -53,21 +54,23 @@ impl LogicalUnit for InstanceTakeSnapshot {
         let template = instance.disk_template;
         let owner = &instance.name;
         if !template.has_snapshots() {
-            let able = DiskTemplate::ALL.into_iter().filter(|it| it.has_snapshots());
-            let able = able.map(DiskTemplate::as_str).collect::<Vec<_>>().join(", ");
+            let supported =
+                DiskTemplate::ALL.into_iter().filter(|template| template.has_snapshots());
+            let supported = supported.map(DiskTemplate::as_str).collect::<Vec<_>>().join(", ");
             let text =
-                format!("disks of template {template} have no snapshots; these have: {able}");
+                format!("disks of template {template} have no snapshots; these have: {supported}");
             return Err(wrong_state(text));
         }
         let name = self.snapshot_name.clone().unwrap_or_else(|| next_name(instance));
-        if instance.snapshots.iter().any(|it| it.name == name) {
+        if instance.snapshots.iter().any(|snapshot| snapshot.name == name) {
             let text = format!("instance {owner} already has a snapshot {name}");
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         } else if instance.snapshots.len() >= SNAPSHOTS_MAX {
             let text = format!("instance {owner} has {SNAPSHOTS_MAX} snapshots; remove one first");
             return Err(wrong_state(text));
         }
-        check_finished(instance).and(check_intact(instance))?;
+        check_finished(instance)?;
+        check_intact(instance)?;
         guest::running(facts, instance, guest::primary(state, instance)?)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let snapshot = Snapshot {

@@ -38,8 +38,8 @@ impl Again {
         let node = check_readd(state, &op.node_name, &op.terms, change)?;
         let master_capable = change.master_capable.unwrap_or(node.master_capable);
         let others = state.pool_without(&BTreeSet::from([node.uuid])).now;
-        let wanted = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
-        let is_needed = u32::try_from(others).is_ok_and(|others| others < wanted);
+        let pool_size = state.cluster.as_ref().map_or(0, |cluster| cluster.candidate_pool_size);
+        let is_needed = u32::try_from(others).is_ok_and(|others| others < pool_size);
         let role =
             if master_capable && is_needed { NodeRole::Candidate } else { NodeRole::Regular };
         let address = Some(op.address.clone());
@@ -67,32 +67,32 @@ impl Again {
             change: Box::new(change),
         };
         let mut steps = Vec::new();
-        let out = match (self.role, self.witness) {
+        let demotion = match (self.role, self.witness) {
             (NodeRole::Candidate, _) => Some([NodeRole::Regular, self.role].map(NodeChange::role)),
             (_, true) => Some([false, true].map(NodeChange::witness)),
             (_, false) => None,
         };
-        if let Some([out, back]) = out {
+        if let Some([demotion, undo]) = demotion {
             let name = format!("remove node {name} from the candidate pool");
-            let step = Step::new(name, Act::change(change(out)));
-            steps.push(step.undone_by(Act::change(change(back))));
+            let step = Step::new(name, Act::change(change(demotion)));
+            steps.push(step.undone_by(Act::change(change(undo))));
         }
         // Wait even if the node has no Raft role, because it may have lost it only a moment ago.
         steps.push(Step::new(
             format!("remove the log from node {name}"),
             Act::AwaitHolder { node, in_service: false },
         ));
-        let mut says = vec![
+        let mut lines = vec![
             format!("* adding node {name} to the cluster again"),
             " - INFO: Readding a node, the offline/drained flags were reset".to_owned(),
         ];
         if self.change.role == Some(NodeRole::Candidate) {
-            says.push(" - INFO: Node will be a master candidate".to_owned());
+            lines.push(" - INFO: Node will be a master candidate".to_owned());
         }
-        let mut whole = self.change.clone();
-        whole.witness = whole.witness.or(self.witness.then_some(true));
-        let again = Act::Config(vec![redeem, change(whole)]);
-        steps.push(Step::new(format!("add node {name} again"), again).says(says.join("\n")));
+        let mut full_change = self.change.clone();
+        full_change.witness = full_change.witness.or(self.witness.then_some(true));
+        let action = Act::Config(vec![redeem, change(full_change)]);
+        steps.push(Step::new(format!("add node {name} again"), action).says(lines.join("\n")));
         steps
     }
 }
@@ -104,7 +104,7 @@ impl Again {
 pub fn check_readd<'a>(
     state: &'a ClusterState,
     name: &NodeName,
-    terms: &NodeTerms,
+    options: &NodeTerms,
     change: &NodeChange,
 ) -> Result<&'a Node, Fault> {
     let refuse = |code, text: String| Err(Fault::new(code, text));
@@ -117,20 +117,21 @@ pub fn check_readd<'a>(
     if state.master == Some(node.uuid) {
         return refuse(FaultCode::WrongState, "Cannot readd the master node".into());
     }
-    if terms.group.is_some() {
+    if options.group.is_some() {
         let text = "Cannot pass a node group when a node is being readded";
         return refuse(FaultCode::WrongInput, text.into());
     }
-    let said = NodeTerms {
+    let requested = NodeTerms {
         secondary_ip: change.secondary_ip,
         ndparams: change.ndparams.clone().unwrap_or_default(),
         hv_state: change.hv_state.clone().unwrap_or_default(),
         disk_state: change.disk_state.clone().unwrap_or_default(),
         ..NodeTerms::default()
     };
-    said.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
-    let holds = state.instances.values().any(|i| i.nodes().any(|n| n == node.uuid));
-    if change.vm_capable == Some(false) && holds {
+    requested.check().map_err(|error| Fault::new(FaultCode::WrongInput, error.to_string()))?;
+    let has_instances =
+        state.instances.values().any(|instance| instance.nodes().any(|uuid| uuid == node.uuid));
+    if change.vm_capable == Some(false) && has_instances {
         let text = format!(
             "Node {name} being re-added with vm_capable flag set to false, but it already holds \
              instances"
@@ -149,53 +150,53 @@ mod tests {
     use crate::samples::{readd_node, with_token_for_candidate};
 
     fn with_change(change: NodeChange) -> (Rig, NodeAdd) {
-        let mut rig = Rig::with_instance();
+        let mut fixture = Rig::with_instance();
         let op = NodeAdd { readd: Some(Box::new(change)), ..readd_node() };
         let readd = op.readd.clone();
         let token = JoinTokenRecord { node_name: node_name(2), node: node_id(2), readd, ..token() };
-        rig.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
-        (rig, op)
+        fixture.config(&[ConfigDelta::TokenIssue(token)]).expect("a new token");
+        (fixture, op)
     }
 
     // covers: O22 S139
     #[test]
-    fn the_log_is_taken_from_it_before_the_token_counts() {
-        let mut rig = with_token_for_candidate();
+    fn node_leaves_raft_before_its_token_is_redeemed() {
+        let mut fixture = with_token_for_candidate();
         let names = [
             "remove node node2 from the candidate pool",
             "remove the log from node node2",
             "add node node2 again",
         ];
-        assert_eq!(rig.step_names(readd_node()), names);
-        rig.run(readd_node());
-        let node = rig.state.node_by_name(&node_name(2)).expect("a member");
+        assert_eq!(fixture.step_names(readd_node()), names);
+        fixture.run(readd_node());
+        let node = fixture.state.node_by_name(&node_name(2)).expect("a member");
         // The candidate pool has room for the node.
         assert_eq!((node.role(), node.address.as_str()), (NodeRole::Candidate, "192.0.2.9:1811"));
-        assert_eq!(rig.step_names(readd_node()), [""; 0], "the same key again changes nothing");
+        assert_eq!(fixture.step_names(readd_node()), [""; 0], "the same key again changes nothing");
     }
 
     // covers: O22 P32 S139
     #[test]
-    fn a_node_that_was_out_of_use_is_in_use_and_keeps_its_parameters() {
-        let (mut rig, op) = with_change(NodeChange::default());
-        rig.change_node(2, |node| {
+    fn offline_node_comes_back_online_and_keeps_its_params() {
+        let (mut fixture, op) = with_change(NodeChange::default());
+        fixture.change_node(2, |node| {
             node.offline = true;
             node.master_capable = false;
             node.ndparams.ssh_port = Some(2222);
         });
-        rig.run(op);
-        let node = rig.state.node_by_name(&node_name(2)).expect("a member");
+        fixture.run(op);
+        let node = fixture.state.node_by_name(&node_name(2)).expect("a member");
         assert_eq!((node.role(), node.master_capable), (NodeRole::Regular, false));
         assert_eq!(node.ndparams.ssh_port, Some(2222));
     }
 
     // covers: O22
     #[test]
-    fn it_does_not_lose_what_its_instances_need() {
-        let (rig, op) =
+    fn node_with_instances_must_stay_vm_capable() {
+        let (fixture, op) =
             with_change(NodeChange { vm_capable: Some(false), ..NodeChange::default() });
         let text = "Node node2 being re-added with vm_capable flag set to false, but it already \
                     holds instances";
-        assert_eq!(rig.refusal(op), (FaultCode::WrongState, text.into()));
+        assert_eq!(fixture.refusal(op), (FaultCode::WrongState, text.into()));
     }
 }

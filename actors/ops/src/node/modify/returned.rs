@@ -40,8 +40,9 @@ pub(super) fn locks(
     state: &ClusterState,
     node: &Node,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    let beside = state.instances.values().filter(|i| i.secondary == Some(node.uuid));
-    beside.map(|instance| (LockName::instance(&instance.name), LockMode::Exclusive))
+    let secondaries =
+        state.instances.values().filter(|instance| instance.secondary == Some(node.uuid));
+    secondaries.map(|instance| (LockName::instance(&instance.name), LockMode::Exclusive))
 }
 
 /// Fails with `WrongState` if the node runs guests. A node that does not answer passes: either it
@@ -80,7 +81,8 @@ fn gone<'a>(
 ) -> impl Iterator<Item = (&'a GuestReport, Option<&'a Arc<Instance>>)> {
     let guests = facts.answer(node.uuid, &Question::guests()).map_or(&[][..], Vec::as_slice);
     let with_instance = guests.iter().map(|guest| (guest, state.instances.get(&guest.instance)));
-    with_instance.filter(|(_, instance)| instance.is_none_or(|i| i.primary != node.uuid))
+    with_instance
+        .filter(|(_, instance)| instance.is_none_or(|instance| instance.primary != node.uuid))
 }
 
 /// Returns queries that ask the new primary nodes of these instances whether they run them.
@@ -103,18 +105,18 @@ fn check_copy(
     if instance.admin_state != AdminState::Up {
         return Ok(());
     }
-    let home = guest::primary_even_if_offline(state, instance)?;
-    let runs = guest::running(facts, instance, home)?;
-    if runs.is_some_and(|report| report.state != GuestState::Shutdown) {
+    let primary = guest::primary_even_if_offline(state, instance)?;
+    let report = guest::running(facts, instance, primary)?;
+    if report.is_some_and(|report| report.state != GuestState::Shutdown) {
         return Ok(());
     }
     let name = &instance.name;
     let node = &node.name;
-    let home = &home.name;
+    let primary = &primary.name;
     let text = format!(
-        "Instance {name} should run on node {home}, but runs only on node {node}. Bringing {node} \
-         online would kill it. Shut it down cleanly first with `gnt-instance shutdown {name}`, \
-         then start it with `gnt-instance startup {name}`"
+        "Instance {name} should run on node {primary}, but runs only on node {node}. Bringing \
+         {node} online would kill it. Shut it down cleanly first with `gnt-instance shutdown \
+         {name}`, then start it with `gnt-instance startup {name}`"
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }
@@ -128,10 +130,13 @@ pub(super) fn old_guests(
     need(facts, node, &Question::guests())?;
     let alive = gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Shutdown);
     for (_, instance) in alive {
-        instance.map_or(Ok(()), |instance| check_copy(state, facts, node, instance))?;
+        if let Some(instance) = instance {
+            check_copy(state, facts, node, instance)?;
+        }
     }
     // Keep the source guest of a post-copy migration: `migrate --cleanup` fetches its memory.
-    let outdated = gone(state, facts, node).filter(|(it, _)| it.state != GuestState::Leaving);
+    let outdated =
+        gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Leaving);
     let old = outdated.map(|(report, _)| {
         let instance = state.instances.get(&report.instance);
         let stop = InstanceStop {
@@ -169,11 +174,11 @@ pub(super) fn old_guests(
 pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> Vec<Step> {
     let step = |guest: &OldGuest| {
         let name = &guest.name;
-        let act = Act::call(node, guest.stop.clone());
+        let action = Act::call(node, guest.stop.clone());
         if guest.stop.epoch.is_none() {
-            return Step::new(format!("release the disks of instance {name}"), act);
+            return Step::new(format!("release the disks of instance {name}"), action);
         }
-        Step::new(format!("stop an outdated guest of instance {name}"), act).says(format!(
+        Step::new(format!("stop an outdated guest of instance {name}"), action).says(format!(
             " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
              killing it"
         ))
@@ -197,31 +202,31 @@ mod tests {
 
     // covers: I19 P35
     #[test]
-    fn what_a_node_still_runs_of_an_instance_that_has_gone_elsewhere_is_named_and_ended() {
-        let mut rig = with_old_guest();
-        let names = rig.step_names(bring_back());
+    fn stale_guest_is_stopped_when_its_node_comes_back() {
+        let mut fixture = with_old_guest();
+        let names = fixture.step_names(bring_back());
         assert_eq!(names[..2], ["stop an outdated guest of instance web1", "modify node node2"]);
-        let locks = rig.locks(bring_back()).concat();
+        let locks = fixture.locks(bring_back()).concat();
         assert!(locks.contains(&"instance/web1 Hold(Exclusive)".to_owned()), "{locks:?}");
-        rig.run(bring_back());
-        assert!(rig.nodes.guests.is_empty());
-        assert!(!rig.state.nodes[&node_id(2)].offline);
+        fixture.run(bring_back());
+        assert!(fixture.nodes.guests.is_empty());
+        assert!(!fixture.state.nodes[&node_id(2)].offline);
     }
 
     #[test]
-    fn what_still_belongs_there_runs_on() {
-        let mut rig = with_mirrored();
-        rig.change_node(2, |node| node.offline = true);
-        rig.run(bring_back());
-        let guest = rig.nodes.guests.values().next().expect("it runs on");
+    fn guest_that_still_belongs_to_the_node_keeps_running() {
+        let mut fixture = with_mirrored();
+        fixture.change_node(2, |node| node.offline = true);
+        fixture.run(bring_back());
+        let guest = fixture.nodes.guests.values().next().expect("it runs on");
         assert_eq!(guest.epoch, RunEpoch(1));
     }
 
     #[test]
     fn the_only_running_copy_of_an_instance_is_not_ended() {
-        let mut rig = with_old_guest();
-        rig.mark(AdminState::Up);
-        let (code, text) = rig.refusal(bring_back());
+        let mut fixture = with_old_guest();
+        fixture.mark(AdminState::Up);
+        let (code, text) = fixture.refusal(bring_back());
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.contains("should run on node node3, but runs only on node node2"), "{text}");
         assert!(text.contains("`gnt-instance shutdown web1`"), "{text}");
@@ -229,26 +234,26 @@ mod tests {
 
     #[test]
     fn a_guest_that_has_shut_down_does_not_keep_its_node_offline() {
-        let mut rig = with_old_guest();
-        rig.mark(AdminState::Up);
-        for guest in rig.nodes.guests.values_mut() {
+        let mut fixture = with_old_guest();
+        fixture.mark(AdminState::Up);
+        for guest in fixture.nodes.guests.values_mut() {
             guest.state = super::GuestState::Shutdown;
         }
-        rig.run(bring_back());
-        assert!(!rig.state.nodes[&node_id(2)].offline);
+        fixture.run(bring_back());
+        assert!(!fixture.state.nodes[&node_id(2)].offline);
     }
 
     #[test]
-    fn a_node_that_runs_guests_is_not_left_alone() {
-        let mut rig = with_mirrored();
-        let leave = || NodeSetParams { offline: Some(true), ..modify_node(2) };
-        let (code, text) = rig.refusal(leave());
+    fn node_with_running_guests_goes_offline_only_if_forced_or_unreachable() {
+        let mut fixture = with_mirrored();
+        let set_offline = || NodeSetParams { offline: Some(true), ..modify_node(2) };
+        let (code, text) = fixture.refusal(set_offline());
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.starts_with("Node node2 is up and runs 1 instance(s): web1;"), "{text}");
-        let forced = NodeSetParams { force: true, ..leave() };
-        assert_eq!(rig.step_names(forced)[0], "modify node node2");
-        rig.silent.insert(node_id(2));
-        rig.run(leave());
-        assert!(rig.state.nodes[&node_id(2)].offline);
+        let forced = NodeSetParams { force: true, ..set_offline() };
+        assert_eq!(fixture.step_names(forced)[0], "modify node node2");
+        fixture.silent.insert(node_id(2));
+        fixture.run(set_offline());
+        assert!(fixture.state.nodes[&node_id(2)].offline);
     }
 }

@@ -43,7 +43,9 @@ impl Case<'_> {
                 format!("Node {name} is not master capable, cannot make it a master candidate");
             return refuse(FaultCode::WrongState, text);
         }
-        let hosts = || state.instances.values().any(|i| i.nodes().any(|n| n == node.uuid));
+        let hosts = || {
+            state.instances.values().any(|instance| instance.nodes().any(|uuid| uuid == node.uuid))
+        };
         if op.vm_capable == Some(false) && hosts() {
             let text = format!("Node {name} hosts instances, cannot unset the vm_capable flag");
             return refuse(FaultCode::WrongState, text);
@@ -72,15 +74,15 @@ impl Case<'_> {
     fn check_power(&self) -> Result<(), Fault> {
         let Self { op, state, node } = self;
         let name = &node.name;
-        let has_switch = state.oob_program(node).is_some();
+        let has_oob = state.oob_program(node).is_some();
         // Clearing `offline` on a node that is already online changes nothing.
         let comes_back = op.offline == Some(false) && node.offline;
-        let text = if has_switch && comes_back && !(node.powered || op.powered == Some(true)) {
+        let text = if has_oob && comes_back && !(node.powered || op.powered == Some(true)) {
             format!(
                 "Node {name} needs to be turned on before its offline status can be reset; if it \
                  is on, add --node-powered yes"
             )
-        } else if !has_switch && op.powered.is_some() {
+        } else if !has_oob && op.powered.is_some() {
             format!(
                 "Unable to change powered state for node {name} as it does not support \
                  out-of-band handling"
@@ -96,26 +98,27 @@ impl Case<'_> {
     pub(super) fn new_role(&self) -> (NodeRole, Vec<String>) {
         let Self { op, state, node } = self;
         let mut lines = Vec::new();
-        let mut ask = |name: &str, asked: Option<bool>, now: bool| {
-            if asked == Some(false) && !now {
+        let mut effective = |name: &str, requested: Option<bool>, current: bool| {
+            if requested == Some(false) && !current {
                 let text = format!(" - INFO: Ignoring request to unset flag {name}, already unset");
                 lines.push(text);
                 return None;
             }
-            asked
+            requested
         };
-        let mut candidate = ask("master_candidate", op.master_candidate, node.master_candidate);
-        let drained = ask("drained", op.drained, node.drained);
-        let offline = ask("offline", op.offline, node.offline);
+        let mut candidate =
+            effective("master_candidate", op.master_candidate, node.master_candidate);
+        let drained = effective("drained", op.drained, node.drained);
+        let offline = effective("offline", op.offline, node.offline);
         let comes_back = drained == Some(false)
             || offline == Some(false)
             || (op.master_capable == Some(true) && !node.master_capable);
-        let is_able = op.master_capable.unwrap_or(node.master_capable)
+        let is_eligible = op.master_capable.unwrap_or(node.master_capable)
             && drained != Some(true)
             && offline != Some(true)
             && (drained == Some(false) || !node.drained)
             && (offline == Some(false) || !node.offline);
-        if comes_back && is_able && candidate.is_none() && state.pool_has_room() {
+        if comes_back && is_eligible && candidate.is_none() && state.pool_has_room() {
             candidate = Some(true);
             lines.push(" - INFO: Auto-promoting node to master candidate".into());
         }

@@ -17,9 +17,9 @@ pub(super) fn check(
     let Some(master) = state.master.and_then(|master| state.nodes.get(&master)) else {
         return Ok(None);
     };
-    let is_own = node.host().parse() == Ok(secondary);
+    let is_primary_ip = node.host().parse() == Ok(secondary);
     let forced = op.force && node.uuid == master.uuid;
-    let (refusal, warning) = match (master.own_secondary_ip().is_some(), is_own) {
+    let (error, warning) = match (master.own_secondary_ip().is_some(), is_primary_ip) {
         (false, false) => (
             "Changing the secondary ip on a single-homed cluster requires the --force option to \
              be passed, and the target node to be the master",
@@ -37,7 +37,7 @@ pub(super) fn check(
     if forced {
         Ok(Some(format!(" - WARNING: {warning}")))
     } else {
-        Err(Fault::new(FaultCode::WrongInput, refusal))
+        Err(Fault::new(FaultCode::WrongInput, error))
     }
 }
 

@@ -14,11 +14,11 @@ use crate::samples::{modify_node, oob, prove_off, with_helper, with_silence};
 
 /// A cluster in which nodes 2 and 3 are marked offline.
 fn offline() -> Rig {
-    let mut rig = with_helper();
+    let mut fixture = with_helper();
     for number in [2, 3] {
-        rig.change_node(number, |node| node.offline = true);
+        fixture.change_node(number, |node| node.offline = true);
     }
-    rig
+    fixture
 }
 
 fn fails() -> StepResult {
@@ -30,10 +30,11 @@ fn says(powered: bool) -> StepResult {
 }
 
 /// Plans all steps. The helper gives `answers` first, and the fixture's default answers after them.
-fn goes(rig: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Result<Value, Fault>) {
-    let plan = rig.check(op).expect("not refused");
-    let (mut journal, mut answers): (Vec<StepRecord>, _) = (Vec::new(), answers.iter());
-    let ended = loop {
+fn goes(fixture: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Result<Value, Fault>) {
+    let plan = fixture.check(op).expect("not refused");
+    let mut journal: Vec<StepRecord> = Vec::new();
+    let mut answers = answers.iter();
+    let result = loop {
         match crate::next(op, &plan, &journal) {
             Ok(Next::Step(step)) => {
                 let mut record = done(*step);
@@ -48,15 +49,15 @@ fn goes(rig: &Rig, op: &OpCode, answers: &[StepResult]) -> (Vec<String>, Result<
             Err(fault) => break Err(fault),
         }
     };
-    (journal.into_iter().map(|record| record.step.name).collect(), ended)
+    (journal.into_iter().map(|record| record.step.name).collect(), result)
 }
 
 // covers: O19 C115 P38
 #[test]
-fn machines_are_switched_one_after_the_other_and_noted() {
-    let mut rig = offline();
-    rig.run(oob(OobAction::PowerOff));
-    assert!([2, 3].iter().all(|number| !rig.state.nodes[&node_id(*number)].powered));
+fn machines_are_switched_in_order_and_their_power_is_recorded() {
+    let mut fixture = offline();
+    fixture.run(oob(OobAction::PowerOff));
+    assert!([2, 3].iter().all(|number| !fixture.state.nodes[&node_id(*number)].powered));
     let steps = [
         "power-on of node node2 out of band",
         "record that node node2 is on",
@@ -64,62 +65,62 @@ fn machines_are_switched_one_after_the_other_and_noted() {
         "power-on of node node3 out of band",
         "record that node node3 is on",
     ];
-    assert_eq!(rig.step_names(oob(OobAction::PowerOn)), steps);
-    let answer = rig.run(oob(OobAction::PowerOn));
+    assert_eq!(fixture.step_names(oob(OobAction::PowerOn)), steps);
+    let answer = fixture.run(oob(OobAction::PowerOn));
     assert_eq!(answer, json!([[[0, "node2"], [0, null]], [[0, "node3"], [0, null]]]));
-    assert!([2, 3].iter().all(|number| rig.state.nodes[&node_id(*number)].powered));
+    assert!([2, 3].iter().all(|number| fixture.state.nodes[&node_id(*number)].powered));
 }
 
 // covers: O19 L1
 #[test]
-fn the_machines_are_locked_or_all() {
+fn locks_the_named_nodes_or_all_nodes() {
     let names = ["cluster/BGL Hold(Shared)", "node/node2 Hold(Exclusive)"];
     let names = [&names[..], &["node/node3 Hold(Exclusive)"]].concat();
     assert_eq!(with_helper().locks(oob(OobAction::Health)), [names]);
-    let all = ["cluster/BGL Hold(Shared)", "node/[lockset] Hold(Exclusive)"];
-    assert_eq!(with_helper().locks(OobCommand::new(OobAction::Health, Vec::new())), [all]);
+    let all_nodes = ["cluster/BGL Hold(Shared)", "node/[lockset] Hold(Exclusive)"];
+    assert_eq!(with_helper().locks(OobCommand::new(OobAction::Health, Vec::new())), [all_nodes]);
     assert_eq!(with_helper().locks(prove_off()), [["cluster/BGL Hold(Shared)"]]);
 }
 
 // covers: O19 C115 T69
 #[test]
 fn the_master_is_not_switched_off() {
-    let of_master = |command| OobCommand {
+    let on_master = |command| OobCommand {
         ignore_status: true,
         ..OobCommand::new(command, vec![node_name(1)])
     };
     let text = "Operating on the master node node1 is not allowed for power-off; run '/bin/oob \
                 power-off node1' if you want to operate on the master regardless";
-    let refused = with_helper().refusal(of_master(OobAction::PowerOff));
-    assert_eq!(refused, (FaultCode::WrongInput, text.into()));
-    let (_, text) = Rig::new().refusal(of_master(OobAction::PowerCycle));
+    let error = with_helper().refusal(on_master(OobAction::PowerOff));
+    assert_eq!(error, (FaultCode::WrongInput, text.into()));
+    let (_, text) = Rig::new().refusal(on_master(OobAction::PowerCycle));
     assert!(text.ends_with("it does not support out-of-band operations"), "{text}");
-    let all = OobCommand::new(OobAction::PowerOff, Vec::new());
-    let answer = offline().run(all);
+    let on_all_nodes = OobCommand::new(OobAction::PowerOff, Vec::new());
+    let answer = offline().run(on_all_nodes);
     assert_eq!(answer.as_array().map(Vec::len), Some(2), "all but the master");
 }
 
 // covers: O19
 #[test]
-fn what_is_in_use_is_not_switched_off() {
+fn online_node_is_not_powered_off() {
     let text = "Cannot power off node node2 because it is not marked offline";
-    let refused = with_helper().refusal(oob(OobAction::PowerOff));
-    assert_eq!(refused, (FaultCode::WrongState, text.into()));
-    let mut rig = with_helper();
-    rig.run(OobCommand { ignore_status: true, ..oob(OobAction::PowerOff) });
-    assert_eq!(rig.nodes.off.len(), 2);
+    let error = with_helper().refusal(oob(OobAction::PowerOff));
+    assert_eq!(error, (FaultCode::WrongState, text.into()));
+    let mut fixture = with_helper();
+    fixture.run(OobCommand { ignore_status: true, ..oob(OobAction::PowerOff) });
+    assert_eq!(fixture.nodes.off.len(), 2);
 }
 
 // covers: O19 T69 P12
 #[test]
-fn a_machine_that_cannot_be_asked_is_said_and_the_others_are_asked() {
-    let mut rig = offline();
-    rig.change_node(3, |node| {
+fn helper_failure_is_reported_and_does_not_stop_other_nodes() {
+    let mut fixture = offline();
+    fixture.change_node(3, |node| {
         node.offline = true;
         node.ndparams.oob_program = Some("!".into());
     });
     let op = oob(OobAction::PowerOff).into();
-    let (steps, answer) = goes(&rig, &op, &[fails()]);
+    let (steps, answer) = goes(&fixture, &op, &[fails()]);
     assert_eq!(steps, ["power-off of node node2 out of band"], "its power is not noted");
     assert_eq!(answer, Ok(json!([[[0, "node2"], [2, null]], [[0, "node3"], [3, null]]])));
     let answer = offline().run(oob(OobAction::Health));
@@ -129,11 +130,11 @@ fn a_machine_that_cannot_be_asked_is_said_and_the_others_are_asked() {
 }
 
 #[test]
-fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
-    let rig = with_silence();
+fn power_off_is_confirmed_only_by_the_power_status() {
+    let fixture = with_silence();
     let op = prove_off().into();
     // Many BMCs fail to power off a machine that is already off.
-    let (steps, answer) = goes(&rig, &op, &[fails(), says(true), says(false)]);
+    let (steps, answer) = goes(&fixture, &op, &[fails(), says(true), says(false)]);
     assert_eq!(answer, Ok(json!([[[0, "node2"], [0, null]]])));
     assert_eq!(steps[1], "power-status of node node2 out of band");
     assert_eq!(
@@ -144,7 +145,7 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     for answers in
         [&on[..], &[says(false), fails()], &[fails(), StepResult::Done(Default::default())]]
     {
-        let (steps, answer) = goes(&rig, &op, answers);
+        let (steps, answer) = goes(&fixture, &op, answers);
         let fault = answer.expect_err("nothing is proven");
         assert!(fault.message.starts_with("node node2 is not confirmed to be off"), "{fault}");
         assert!(!steps.iter().any(|name| name.starts_with("record")), "{steps:?}");
@@ -152,32 +153,32 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
 }
 
 #[test]
-fn a_proof_needs_a_helper_and_silence() {
+fn confirmed_power_off_requires_a_helper_and_an_unreachable_node() {
     let text = "Gantry cannot confirm that node node2 is off: it has no oob_program";
-    let mut without = with_silence();
-    without.change_cluster(|cluster| cluster.settings.ndparams.oob_program = None);
-    assert_eq!(without.refusal(prove_off()), (FaultCode::WrongState, text.into()));
+    let mut no_helper = with_silence();
+    no_helper.change_cluster(|cluster| cluster.settings.ndparams.oob_program = None);
+    assert_eq!(no_helper.refusal(prove_off()), (FaultCode::WrongState, text.into()));
     let text = "node node2 answers: it is not switched off";
     assert_eq!(with_helper().refusal(prove_off()), (FaultCode::WrongState, text.into()));
-    let refused = |op: OobCommand| crate::arguments(&op.into()).expect_err("refused").code;
+    let error_code = |op: OobCommand| crate::arguments(&op.into()).expect_err("refused").code;
     let on = OobCommand { command: OobAction::PowerOn, ..prove_off() };
     let slow = OobCommand { timeout: Millis(4_000_000).into(), ..prove_off() };
-    let of_all = OobCommand { node_names: Vec::new(), ..prove_off() };
-    for op in [on, slow, of_all] {
-        assert_eq!(refused(op), FaultCode::WrongInput);
+    let on_all_nodes = OobCommand { node_names: Vec::new(), ..prove_off() };
+    for op in [on, slow, on_all_nodes] {
+        assert_eq!(error_code(op), FaultCode::WrongInput);
     }
 }
 
 // covers: O27 P35 P38 T69
 #[test]
-fn a_machine_that_was_switched_off_comes_back_only_with_power() {
-    let mut rig = offline();
-    rig.run(oob(OobAction::PowerOff));
-    let back = NodeSetParams { offline: Some(false), ..modify_node(2) };
+fn powered_off_node_must_be_powered_on_before_it_is_set_online() {
+    let mut fixture = offline();
+    fixture.run(oob(OobAction::PowerOff));
+    let set_online = NodeSetParams { offline: Some(false), ..modify_node(2) };
     let text = "Node node2 needs to be turned on before its offline status can be reset; if it is \
                 on, add --node-powered yes";
-    assert_eq!(rig.refusal(back.clone()), (FaultCode::WrongState, text.into()));
-    rig.run(NodeSetParams { powered: Some(true), ..back });
-    let node = &rig.state.nodes[&node_id(2)];
+    assert_eq!(fixture.refusal(set_online.clone()), (FaultCode::WrongState, text.into()));
+    fixture.run(NodeSetParams { powered: Some(true), ..set_online });
+    let node = &fixture.state.nodes[&node_id(2)];
     assert!(node.powered && !node.offline);
 }

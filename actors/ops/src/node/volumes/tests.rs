@@ -21,31 +21,31 @@ fn volume(device: &str, name: &str, partial: bool) -> VolumeReport {
     VolumeReport { device, group, name, size: MiB(4), partial }
 }
 
-fn result(rig: &Rig, op: impl Into<OpCode>) -> Value {
+fn result(fixture: &Rig, op: impl Into<OpCode>) -> Value {
     let op = op.into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     journal(&op, &plan).1
 }
 
 // covers: O23 C117
 #[test]
 fn volumes_are_listed_with_their_instances() {
-    let mut rig = with_volumes();
+    let mut fixture = with_volumes();
     let mut op = create();
     op.disk_template = gantry_model::config::DiskTemplate::Plain;
-    rig.run(op);
-    let name = rig.instance().disks[0].location.id()[1].1.to_owned();
+    fixture.run(op);
+    let name = fixture.instance().disks[0].location.id()[1].1.to_owned();
     let volumes = vec![volume("/dev/sdc", "other", false), volume("/dev/sdb", &name, false)];
-    rig.instead = Some(Fact::Volumes(volumes));
+    fixture.instead = Some(Fact::Volumes(volumes));
     let fields = ["node", "phys", "vg", "name", "size", "instance"].map(str::to_owned).to_vec();
-    let of_node2 = NodeQueryvols { output_fields: fields.clone(), nodes: vec![node_name(2)] };
+    let on_node2 = NodeQueryvols { output_fields: fields.clone(), nodes: vec![node_name(2)] };
     let rows = json!([
         ["node2", "/dev/sdb", "vg0", name, "4", "web1"],
         ["node2", "/dev/sdc", "vg0", "other", "4", "-"],
     ]);
-    assert_eq!(result(&rig, of_node2), rows);
-    let all = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] };
-    assert_eq!(result(&rig, all).as_array().map(Vec::len), Some(6));
+    assert_eq!(result(&fixture, on_node2), rows);
+    let on_all_nodes = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] };
+    assert_eq!(result(&fixture, on_all_nodes).as_array().map(Vec::len), Some(6));
     let unknown = NodeQueryvols { output_fields: vec!["x".into()], nodes: vec![] };
     let fault = crate::arguments(&unknown.into()).expect_err("no such column");
     assert_eq!(fault.message, "Unknown output fields selected: x");
@@ -53,8 +53,8 @@ fn volumes_are_listed_with_their_instances() {
 
 // covers: O24 C118 S155 S156
 #[test]
-fn storage_units_are_those_of_the_default_template_unless_others_are_asked_for() {
-    let mut rig = Rig::new();
+fn storage_type_defaults_to_that_of_the_default_disk_template() {
+    let mut fixture = Rig::new();
     let unit = |name: &str| StorageUnit {
         name: name.into(),
         size: MiB(9),
@@ -62,7 +62,7 @@ fn storage_units_are_those_of_the_default_template_unless_others_are_asked_for()
         free: MiB(5),
         allocatable: true,
     };
-    rig.instead = Some(Fact::StorageUnits(vec![unit("b"), unit("a")]));
+    fixture.instead = Some(Fact::StorageUnits(vec![unit("b"), unit("a")]));
     let op = |storage_type, name: Option<&str>| NodeQueryStorage {
         output_fields: ["type", "name", "free", "allocatable"].map(str::to_owned).to_vec(),
         storage_type,
@@ -70,65 +70,65 @@ fn storage_units_are_those_of_the_default_template_unless_others_are_asked_for()
         name: name.map(str::to_owned),
     };
     let rows = json!([["file", "a", 5, true], ["file", "b", 5, true]]);
-    assert_eq!(result(&rig, op(None, None)), rows);
+    assert_eq!(result(&fixture, op(None, None)), rows);
     let rows = json!([["lvm-pv", "b", 5, true]]);
-    assert_eq!(result(&rig, op(Some(StorageKind::LvmPv), Some("b"))), rows);
-    rig.instead = None;
-    rig.change_cluster(|cluster| cluster.enabled_disk_templates.clear());
-    let (_, text) = rig.refusal(op(None, None));
+    assert_eq!(result(&fixture, op(Some(StorageKind::LvmPv), Some("b"))), rows);
+    fixture.instead = None;
+    fixture.change_cluster(|cluster| cluster.enabled_disk_templates.clear());
+    let (_, text) = fixture.refusal(op(None, None));
     assert!(text.ends_with("name one of these types: file, sharedfile, lvm-pv, lvm-vg"), "{text}");
 }
 
 #[test]
-fn a_node_that_does_not_answer_is_named_and_the_others_are_listed() {
-    let mut rig = Rig::new();
-    rig.silent.insert(node_id(2));
+fn unreachable_node_causes_a_warning() {
+    let mut fixture = Rig::new();
+    fixture.silent.insert(node_id(2));
     let op = NodeQueryvols { output_fields: vec!["node".into()], nodes: vec![] }.into();
-    let plan = rig.check(&op).expect("not refused");
-    let says: Vec<String> =
+    let plan = fixture.check(&op).expect("not refused");
+    let messages: Vec<String> =
         all_steps(&op, &plan).into_iter().filter_map(|step| step.says).collect();
-    assert_eq!(says, [" - WARNING: Can't get storage data from node node2: no route"]);
+    assert_eq!(messages, [" - WARNING: Can't get storage data from node node2: no route"]);
 }
 
 // covers: O26 C120 S157
 #[test]
-fn a_repair_that_would_lose_volumes_names_them_and_needs_a_second_word() {
-    let mut rig = Rig::new();
+fn repair_that_would_lose_volumes_names_them_and_requires_ignore_consistency() {
+    let mut fixture = Rig::new();
     let lost = vec![
         volume("", "lost", true),
         volume("/dev/sdb", "lost", true),
         VolumeReport { group: "vg1".into(), ..volume("", "elsewhere", true) },
         volume("/dev/sdb", "whole", false),
     ];
-    rig.instead = Some(Fact::Volumes(lost));
-    let (code, text) = rig.refusal(repair_storage());
+    fixture.instead = Some(Fact::Volumes(lost));
+    let (code, text) = fixture.refusal(repair_storage());
     assert_eq!(code, FaultCode::WrongState);
     let expected = "these volumes have data on a missing device and would be removed: vg0/lost.";
     assert!(text.starts_with(expected), "{text}");
-    rig.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
-    assert!(rig.nodes.repaired["vg0"]);
-    rig.instead = Some(Fact::Volumes(vec![volume("/dev/sdb", "whole", false)]));
-    rig.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
-    assert!(!rig.nodes.repaired["vg0"], "there is nothing to lose");
+    fixture.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
+    assert!(fixture.nodes.repaired["vg0"]);
+    fixture.instead = Some(Fact::Volumes(vec![volume("/dev/sdb", "whole", false)]));
+    fixture.run(RepairNodeStorage { ignore_consistency: true, ..repair_storage() });
+    assert!(!fixture.nodes.repaired["vg0"], "there is nothing to lose");
 }
 
 // covers: O25 C119 S157 S158
 #[test]
 fn only_devices_can_be_changed_and_only_groups_repaired() {
-    let refused = |op: OpCode| crate::arguments(&op).expect_err("accepted").message;
+    let error_message = |op: OpCode| crate::arguments(&op).expect_err("accepted").message;
     let modify = |storage_type, name: &str, change: &str| NodeModifyStorage {
         node_name: node_name(2),
         storage_type,
         name: name.into(),
         changes: BTreeMap::from([(change.to_owned(), false)]),
     };
-    let text = refused(modify(StorageKind::LvmVg, "/dev/sdb", "allocatable").into());
+    let text = error_message(modify(StorageKind::LvmVg, "/dev/sdb", "allocatable").into());
     assert!(text.starts_with("storage units of type 'lvm-vg' cannot be modified"), "{text}");
-    let text = refused(modify(StorageKind::LvmPv, "/dev/sdb", "size").into());
+    let text = error_message(modify(StorageKind::LvmPv, "/dev/sdb", "size").into());
     assert_eq!(text, "changes: size cannot be changed, only allocatable");
-    let text = refused(modify(StorageKind::LvmPv, "sdb", "allocatable").into());
+    let text = error_message(modify(StorageKind::LvmPv, "sdb", "allocatable").into());
     assert_eq!(text, "name: \"sdb\" is not the path of a device");
     let repair = RepairNodeStorage { storage_type: StorageKind::File, ..repair_storage() };
-    let text = refused(repair.into());
+    let text = error_message(repair.into());
     assert!(text.starts_with("storage units of type 'file' cannot be repaired"), "{text}");
 }

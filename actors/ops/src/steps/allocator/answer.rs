@@ -6,8 +6,8 @@ use serde_json::Value;
 
 /// Returns the `result` field of a response that reports success.
 pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
-    let unreadable = |why: &str| {
-        let text = format!("Can't parse iallocator results: {why} (iallocator '{allocator}')");
+    let unreadable = |reason: &str| {
+        let text = format!("Can't parse iallocator results: {reason} (iallocator '{allocator}')");
         Fault::new(FaultCode::EnvironmentError, text)
     };
     let document: Value =
@@ -15,12 +15,12 @@ pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     if !document.is_object() {
         return Err(unreadable("not a dict"));
     }
-    let found = |key: &str| document.get(key);
+    let field = |key: &str| document.get(key);
     let missing = |key: &str| unreadable(&format!("missing key '{key}'"));
-    let success = found("success").ok_or_else(|| missing("success"))?;
-    let info = found("info").ok_or_else(|| missing("info"))?;
+    let success = field("success").ok_or_else(|| missing("success"))?;
+    let info = field("info").ok_or_else(|| missing("info"))?;
     // Old allocators call this field `nodes`.
-    let result = found("result").or_else(|| found("nodes")).ok_or_else(|| missing("result"))?;
+    let result = field("result").or_else(|| field("nodes")).ok_or_else(|| missing("result"))?;
     if success != &Value::Bool(true) {
         return Err(refusal(allocator, info.as_str().unwrap_or(&info.to_string())));
     }
@@ -32,7 +32,7 @@ pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<
     let result = result(allocator, answer)?;
     let name = |node: &Value| node.as_str().map(str::to_owned);
     let names: Option<Vec<String>> =
-        result.as_array().and_then(|all| all.iter().map(name).collect());
+        result.as_array().and_then(|nodes| nodes.iter().map(name).collect());
     match names {
         Some(names) if names.len() == n_nodes => Ok(names),
         Some(names) => {
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_the_program_says() {
+    fn allocation_failure_quotes_the_allocator() {
         let answer = r#"{"success": false, "info": "all full", "result": []}"#;
         let fault = read("ours", answer, 1).expect_err("no place");
         assert_eq!(fault.code, FaultCode::InsufficientResources);
@@ -89,7 +89,7 @@ mod tests {
 
     // covers: X150
     #[test]
-    fn what_is_no_answer_is_refused_with_the_reason() {
+    fn malformed_response_is_rejected_with_a_reason() {
         for (answer, reason) in [
             ("", "EOF"),
             ("node3", "expected ident"),

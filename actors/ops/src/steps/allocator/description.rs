@@ -42,14 +42,16 @@ pub(super) fn describe<'a>(
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);
             let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);
-            let spindles = pool.filter(|_| state.has_exclusive_storage(node)).map(|it| it.spindles);
+            let spindles =
+                pool.filter(|_| state.has_exclusive_storage(node)).map(|pool| pool.spindles);
             let node = described_node(node, group_of(node), info, promises.free(node.uuid, info));
             described::Node {
                 total_disk_mib: pool.map_or(0.0, |pool| pool.total.0 as f64),
                 free_disk_mib: pool.map_or(0, |pool| whole(pool.free.0)),
                 exclusive_storage: spindles.is_some(),
-                n_spindles: spindles.map_or(node.n_spindles, |it| it.total.into()),
-                n_free_spindles: spindles.map_or(node.n_free_spindles, |it| it.free.into()),
+                n_spindles: spindles.map_or(node.n_spindles, |spindles| spindles.total.into()),
+                n_free_spindles: spindles
+                    .map_or(node.n_free_spindles, |spindles| spindles.free.into()),
                 cpu_speed: speed.map_or(1.0, f64::from),
                 ..node
             }
@@ -62,7 +64,7 @@ pub(super) fn describe<'a>(
         // Firmware disks are smaller than any policy allows, and too small to matter.
         let sizes = disks
             .iter()
-            .filter(|it| !it.is_firmware())
+            .filter(|disk| !disk.is_firmware())
             .map(|disk| (disk.size, disk.location.spindles()));
         let status = match instance.admin_state {
             AdminState::Up => described::InstanceStatus::Running,
@@ -176,10 +178,10 @@ fn template(template: DiskTemplate) -> described::DiskTemplate {
 
 /// Keeps only the ratios of a policy. The instance specs are checked later, with a better error
 /// message, just as for an instance whose node was given explicitly.
-fn ratios(wanted: &InstancePolicy) -> described::Policy {
+fn ratios(source: &InstancePolicy) -> described::Policy {
     let mut policy = described::Policy::default();
     for bounds in &mut policy.bounds {
-        let all = |value| described::Spec {
+        let uniform = |value| described::Spec {
             memory_mib: value,
             n_cpus: value,
             disk_mib: value,
@@ -187,10 +189,10 @@ fn ratios(wanted: &InstancePolicy) -> described::Policy {
             n_nics: value,
             spindle_use: value,
         };
-        bounds.min = all(0);
-        bounds.max = all(i64::MAX);
+        bounds.min = uniform(0);
+        bounds.max = uniform(i64::MAX);
     }
-    policy.vcpu_ratio = wanted.vcpu_ratio.0 as f64 / 1000.0;
-    policy.spindle_ratio = wanted.spindle_ratio.0 as f64 / 1000.0;
+    policy.vcpu_ratio = source.vcpu_ratio.0 as f64 / 1000.0;
+    policy.spindle_ratio = source.spindle_ratio.0 as f64 / 1000.0;
     policy
 }

@@ -45,37 +45,44 @@ impl Places {
     }
 }
 
-pub(super) fn request(leaving: &Leaving<'_>, description: &Description) -> Result<Request, Fault> {
-    let instances = leaving.instances.iter().map(|instance| position(description, instance));
+pub(super) fn request(
+    evacuation: &Leaving<'_>,
+    description: &Description,
+) -> Result<Request, Fault> {
+    let instances = evacuation.instances.iter().map(|instance| position(description, instance));
     let instances = instances.collect::<Result<_, _>>()?;
-    let Some(groups) = &leaving.groups else {
-        let mode = match leaving.mode {
+    let Some(groups) = &evacuation.groups else {
+        let mode = match evacuation.mode {
             EvacuationMode::PrimaryOnly => EvacuateMode::Primary,
             EvacuationMode::SecondaryOnly => EvacuateMode::Secondary,
             EvacuationMode::All => EvacuateMode::All,
         };
         return Ok(Request::NodeEvacuate { instances, mode });
     };
-    let wanted: Vec<String> = groups.iter().map(ToString::to_string).collect();
-    let groups = description.groups.iter().enumerate().filter(|(_, it)| wanted.contains(&it.uuid));
-    Ok(Request::ChangeGroup { instances, groups: groups.map(|(at, _)| GroupIdx::of(at)).collect() })
+    let targets: Vec<String> = groups.iter().map(ToString::to_string).collect();
+    let groups =
+        description.groups.iter().enumerate().filter(|(_, group)| targets.contains(&group.uuid));
+    Ok(Request::ChangeGroup {
+        instances,
+        groups: groups.map(|(index, _)| GroupIdx::of(index)).collect(),
+    })
 }
 
 impl Choice<'_> {
     /// Runs a request of kind [`Wanted::Many`] or [`Wanted::Away`].
     pub(crate) fn choose_all(&self) -> Result<Places, Fault> {
-        let answered = match self.allocator {
+        let result = match self.allocator {
             BUILT_IN => {
                 let answer = self.run_here()?;
-                let refusal = answer::refusal(BUILT_IN, &answer.info);
-                answer.success.then_some(answer.result).ok_or(refusal)?
+                let error = answer::refusal(BUILT_IN, &answer.info);
+                answer.success.then_some(answer.result).ok_or(error)?
             }
             program => self.read(&answer::result(program, self.answer()?)?).map_err(|error| {
                 let text = format!("iallocator '{program}' returned an invalid result: {error}");
                 Fault::new(FaultCode::EnvironmentError, text)
             })?,
         };
-        let (chosen, failed) = match answered {
+        let (selected, failed) = match result {
             Answered::Many(placed, failed) => (placed, failed),
             Answered::Moved(moved, failed, _) => {
                 (moved.into_iter().map(|(name, _, nodes)| (name, nodes)).collect(), failed)
@@ -83,7 +90,7 @@ impl Choice<'_> {
             Answered::Nodes(_) | Answered::Node(_) => Default::default(),
         };
         let mut placed = Named::new();
-        for (name, nodes) in chosen {
+        for (name, nodes) in selected {
             placed
                 .insert(name, nodes.iter().map(|node| self.known(node)).collect::<Result<_, _>>()?);
         }

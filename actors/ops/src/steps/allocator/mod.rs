@@ -67,9 +67,9 @@ pub(crate) fn eligible<'a>(
     op: &InstanceCreate,
     state: &'a ClusterState,
 ) -> Result<Vec<&'a Arc<Node>>, Fault> {
-    let wanted = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
+    let requested_group = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
     let mut nodes = takers(state);
-    nodes.retain(|node| wanted.is_none_or(|group| group.uuid == node.group));
+    nodes.retain(|node| requested_group.is_none_or(|group| group.uuid == node.group));
     for name in op.nics.iter().filter_map(|nic| nic.own_network()) {
         let network = state.find_network(name)?.uuid;
         nodes.retain(|node| state.groups_on(network).any(|group| group.uuid == node.group));
@@ -82,8 +82,8 @@ pub(crate) fn node_queries(
     named: Option<&String>,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let told = also_told(allocator(named, guest::cluster(state)?), state);
-    Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(told).collect())
+    let closed = also_told(allocator(named, guest::cluster(state)?), state);
+    Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(closed).collect())
 }
 
 /// The queries for nodes that are drained or in maintenance. Only external allocators need them.
@@ -91,10 +91,10 @@ pub(crate) fn also_told(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
-    let is_told = |node: &&Arc<Node>| node.is_closed() && !node.offline && node.vm_capable;
-    let nodes = state.nodes.values().filter(is_told);
-    let is_program = allocator != BUILT_IN;
-    nodes.filter(move |_| is_program).map(|node| (node.uuid, FactQuery::Node))
+    let is_closed = |node: &&Arc<Node>| node.is_closed() && !node.offline && node.vm_capable;
+    let nodes = state.nodes.values().filter(is_closed);
+    let is_external = allocator != BUILT_IN;
+    nodes.filter(move |_| is_external).map(|node| (node.uuid, FactQuery::Node))
 }
 
 /// Locks all nodes, because the selection is not known yet. Adding or removing a node needs the big
@@ -108,9 +108,9 @@ pub(crate) fn locks_of_chosen(
     instance: &InstanceName,
     nodes: impl Iterator<Item = NodeUuid>,
 ) -> Vec<(LockName, LockMode)> {
-    let own =
+    let base =
         [(LockName::bgl(), LockMode::Shared), (LockName::instance(instance), LockMode::Exclusive)];
-    own.into_iter().chain(guest::node_locks(nodes)).collect()
+    base.into_iter().chain(guest::node_locks(nodes)).collect()
 }
 
 /// Ganeti's shorthand for the cluster's default allocator.
@@ -153,12 +153,12 @@ pub(crate) fn allocator<'a>(named: Option<&'a String>, cluster: &'a Cluster) -> 
 pub(crate) fn question<'a>(
     named: Option<&String>,
     state: &ClusterState,
-    choice: impl FnOnce() -> Result<Choice<'a>, Fault>,
+    build_request: impl FnOnce() -> Result<Choice<'a>, Fault>,
 ) -> Vec<(NodeUuid, FactQuery)> {
     let cluster = state.cluster.as_ref();
-    let is_program = cluster.is_some_and(|cluster| allocator(named, cluster) != BUILT_IN);
-    let choice = is_program.then(choice).and_then(Result::ok);
-    choice.and_then(|choice| choice.question()).into_iter().collect()
+    let is_external = cluster.is_some_and(|cluster| allocator(named, cluster) != BUILT_IN);
+    let request = is_external.then(build_request).and_then(Result::ok);
+    request.and_then(|request| request.question()).into_iter().collect()
 }
 
 /// What the allocator selects nodes for.
@@ -208,7 +208,7 @@ impl Choice<'_> {
         let applies = match &self.wanted {
             Wanted::New(op) => !op.ignore_ipolicy,
             Wanted::Many(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
-            Wanted::Away(leaving) => !leaving.ignore_ratios,
+            Wanted::Away(evacuation) => !evacuation.ignore_ratios,
             Wanted::Other(_) => false,
         };
         if applies {
@@ -229,20 +229,25 @@ impl Choice<'_> {
 
     /// The candidate nodes for one of several new instances.
     fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
-        let fit: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
+        let candidates: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
         let nodes = eligible(op, self.state).unwrap_or_default();
         let names = nodes.into_iter().map(|node| node.name.as_str());
-        names.filter(|name| fit.contains(name)).map(str::to_owned).collect()
+        names.filter(|name| candidates.contains(name)).map(str::to_owned).collect()
     }
 
     /// The groups with only one allocable node. No other node could take over its instances, so
     /// N+1 checks are pointless there.
     fn lone_groups(&self) -> Vec<GroupIdx> {
         let mut sizes = BTreeMap::<GroupUuid, usize>::new();
-        takers(self.state).iter().for_each(|node| *sizes.entry(node.group).or_default() += 1);
-        let is_lone = |group: &GroupUuid| sizes.get(group) == Some(&1);
+        for node in takers(self.state) {
+            *sizes.entry(node.group).or_default() += 1;
+        }
+        let has_one_node = |group: &GroupUuid| sizes.get(group) == Some(&1);
         let groups = self.state.groups.keys().enumerate();
-        groups.filter(|(_, group)| is_lone(group)).map(|(at, _)| GroupIdx::of(at)).collect()
+        groups
+            .filter(|(_, group)| has_one_node(group))
+            .map(|(index, _)| GroupIdx::of(index))
+            .collect()
     }
 
     /// The JSON input for an external allocator.
@@ -270,12 +275,12 @@ impl Choice<'_> {
 
     /// Returns the selected nodes, primary first.
     pub(crate) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
-        let n_wanted = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
-        let chosen = match self.allocator {
+        let n_required = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
+        let selected = match self.allocator {
             BUILT_IN => self.choose_here()?,
-            _ => answer::read(self.allocator, self.answer()?, n_wanted)?,
+            _ => answer::read(self.allocator, self.answer()?, n_required)?,
         };
-        chosen.iter().map(|name| self.known(name)).collect()
+        selected.iter().map(|name| self.known(name)).collect()
     }
 
     fn known(&self, name: &str) -> Result<NodeName, Fault> {
@@ -290,8 +295,8 @@ impl Choice<'_> {
     }
 
     /// The job log line that reports the selection, in Ganeti's wording.
-    pub(crate) fn says(&self, instance: &InstanceName, chosen: &[NodeName]) -> String {
-        let nodes: Vec<&str> = chosen.iter().map(NodeName::as_str).collect();
+    pub(crate) fn says(&self, instance: &InstanceName, selected: &[NodeName]) -> String {
+        let nodes: Vec<&str> = selected.iter().map(NodeName::as_str).collect();
         format!(
             " - INFO: Selected nodes for instance {instance} via iallocator {}: {}",
             self.allocator,
@@ -301,8 +306,8 @@ impl Choice<'_> {
 
     fn answer(&self) -> Result<&str, Fault> {
         let mut answers = self.facts.answers.iter();
-        let asked = answers.find(|(_, query, _)| matches!(query, FactQuery::Allocator { .. }));
-        let reason = match asked.map(|(_, _, fact)| fact) {
+        let found = answers.find(|(_, query, _)| matches!(query, FactQuery::Allocator { .. }));
+        let reason = match found.map(|(_, _, fact)| fact) {
             Some(Fact::Allocator { answer }) => return Ok(answer),
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => reason.as_str(),
             Some(_) => "unexpected answer from the master",
@@ -324,18 +329,19 @@ impl Choice<'_> {
         let policy = |group: Option<&NodeGroup>| self.policy(group);
         let info_of = |node| self.facts.answer(node, &Question::node());
         let mut description = describe(self.cluster, self.state, &info_of, &policy);
-        let wanted = self.request(&mut description)?;
+        let request = self.request(&mut description)?;
         let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
         let options = options(self.cluster, n_online > 1)?;
         let options = AllocateOptions { unchecked_groups: self.lone_groups(), ..options };
-        let mut prepared = Prepared::new(description, &Preparation::default()).map_err(|why| {
-            Fault::from_error(FaultCode::InternalError, "describe the cluster", &why)
-        })?;
+        let mut prepared =
+            Prepared::new(description, &Preparation::default()).map_err(|error| {
+                Fault::from_error(FaultCode::InternalError, "describe the cluster", &error)
+            })?;
         let mut layout = Layout::reported(&prepared, Rules::default());
-        Ok(run(&mut prepared, &mut layout, &wanted, &options))
+        Ok(run(&mut prepared, &mut layout, &request, &options))
     }
 
-    fn described(&self, op: &InstanceCreate, fit: Vec<String>) -> NewInstance {
+    fn described(&self, op: &InstanceCreate, candidates: Vec<String>) -> NewInstance {
         let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
         let disks = op.disks.iter().filter(|disk| !disk.is_firmware());
         let sizes = disks.map(|disk| (disk.size, disk.spindles));
@@ -350,7 +356,7 @@ impl Choice<'_> {
             ),
             n_nodes: n_nodes(op),
             group: self.group_name(op),
-            restrict_to: Some(fit),
+            restrict_to: Some(candidates),
         }
     }
 
@@ -360,19 +366,19 @@ impl Choice<'_> {
                 Ok(Request::Allocate(Box::new(self.described(op, self.fit.clone()))))
             }
             Wanted::Many(ops) => {
-                let all = ops.iter().map(|op| self.described(op, self.fit_for(op)));
-                Ok(Request::MultiAllocate(all.collect()))
+                let instances = ops.iter().map(|op| self.described(op, self.fit_for(op)));
+                Ok(Request::MultiAllocate(instances.collect()))
             }
-            Wanted::Away(leaving) => many::request(leaving, description),
+            Wanted::Away(evacuation) => many::request(evacuation, description),
             Wanted::Other(instance) => {
                 let idx = position(description, instance)?;
                 let described = description.instance(idx);
                 let primary = described.primary;
                 let from = described.secondary.unwrap_or(described.primary);
                 // A relocation request can exclude nodes only by marking them offline.
-                for (at, node) in description.nodes.iter_mut().enumerate() {
-                    let is_own = [primary, from].contains(&NodeIdx::of(at));
-                    node.is_offline |= !is_own && !self.fit.contains(&node.name);
+                for (index, node) in description.nodes.iter_mut().enumerate() {
+                    let is_current = [primary, from].contains(&NodeIdx::of(index));
+                    node.is_offline |= !is_current && !self.fit.contains(&node.name);
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
             }
@@ -383,7 +389,7 @@ impl Choice<'_> {
 /// Finds an instance in a description, whose instances are sorted by name.
 fn position(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
     let name = instance.name.as_str();
-    let found = description.instances.binary_search_by(|one| one.name.as_str().cmp(name));
+    let found = description.instances.binary_search_by(|entry| entry.name.as_str().cmp(name));
     found.map(InstanceIdx::of).map_err(|_| {
         Fault::new(FaultCode::InternalError, format!("instance {name} is not in the description"))
     })

@@ -20,33 +20,33 @@ use super::{Choice, Leaving, Wanted, n_nodes, takes_instances};
 const VERSION: u32 = 2;
 
 /// Builds the whole input: the cluster description and the request.
-pub(super) fn document(choice: &Choice<'_>) -> Value {
-    let Choice { cluster, state, .. } = choice;
+pub(super) fn document(request: &Choice<'_>) -> Value {
+    let Choice { cluster, state, .. } = request;
     let groups = state.groups.values().map(|group| {
         let described = json!({
             "name": group.name,
             "alloc_policy": group.settings.alloc_policy,
             "networks": group.networks.keys().collect::<Vec<_>>(),
-            "ipolicy": choice.policy(Some(group)).in_ganeti(),
+            "ipolicy": request.policy(Some(group)).in_ganeti(),
             "tags": group.tags,
         });
         (group.uuid.to_string(), described)
     });
-    let promised = Promised::new(choice);
-    let nodes = state.nodes.values().map(|node| (node.name.to_string(), promised.node(node)));
+    let describer = Promised::new(request);
+    let nodes = state.nodes.values().map(|node| (node.name.to_string(), describer.node(node)));
     let instances = state.instances.values();
-    let instances = instances.map(|one| (one.name.to_string(), instance(choice, one)));
+    let instances = instances.map(|entry| (entry.name.to_string(), instance(request, entry)));
     let kinds = cluster.enabled_hypervisors.iter().map(|kind| kind.as_str());
     json!({
         "version": VERSION,
         "cluster_name": cluster.name,
         "cluster_tags": cluster.tags,
         "enabled_hypervisors": kinds.collect::<Vec<_>>(),
-        "ipolicy": choice.policy(None).in_ganeti(),
+        "ipolicy": request.policy(None).in_ganeti(),
         "nodegroups": groups.collect::<Map<_, _>>(),
         "nodes": nodes.collect::<Map<_, _>>(),
         "instances": instances.collect::<Map<_, _>>(),
-        "request": wanted(choice),
+        "request": wanted(request),
     })
 }
 
@@ -73,15 +73,15 @@ impl<'a> Promised<'a> {
     fn node(&self, node: &Node) -> Value {
         let Choice { cluster, facts, state, .. } = self.choice;
         // A relocation request can exclude a node only by marking it offline.
-        let is_out = match self.choice.wanted {
+        let is_excluded = match self.choice.wanted {
             Wanted::New(_) | Wanted::Many(_) | Wanted::Away(_) => false,
             Wanted::Other(instance) => {
-                let is_fit = self.choice.fit.iter().any(|name| name == node.name.as_str());
-                instance.nodes().all(|own| own != node.uuid) && !is_fit
+                let is_candidate = self.choice.fit.iter().any(|name| name == node.name.as_str());
+                instance.nodes().all(|current| current != node.uuid) && !is_candidate
             }
         };
         let info = facts.answer(node.uuid, &Question::node());
-        let info = info.filter(|_| !is_out && !node.offline && node.vm_capable);
+        let info = info.filter(|_| !is_excluded && !node.offline && node.vm_capable);
         let secondary_ip = node.own_secondary_ip().map(|ip| ip.to_string());
         let mut described = json!({
             "tags": node.tags,
@@ -100,7 +100,8 @@ impl<'a> Promised<'a> {
         });
         if let (Some(info), Value::Object(described)) = (info, &mut described) {
             let pool = info.disk_pool(cluster);
-            let spindles = pool.filter(|_| state.has_exclusive_storage(node)).map(|it| it.spindles);
+            let spindles =
+                pool.filter(|_| state.has_exclusive_storage(node)).map(|pool| pool.spindles);
             let measured = [
                 ("total_memory", json!(info.memory_total.0)),
                 ("reserved_memory", json!(info.memory_node.0)),
@@ -121,15 +122,15 @@ impl<'a> Promised<'a> {
     }
 }
 
-fn instance(choice: &Choice<'_>, instance: &Instance) -> Value {
-    let Choice { cluster, state, .. } = choice;
+fn instance(request: &Choice<'_>, instance: &Instance) -> Value {
+    let Choice { cluster, state, .. } = request;
     let beparams = instance.beparams.over(&cluster.beparams);
     let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::of(cluster));
-    let nics = instance.nics.iter().map(|one| {
-        let ip = one.ip.map(|ip| ip.to_string());
-        nic(Some(&one.mac), ip, one.network, &defaults.nic_parameters(one))
+    let nics = instance.nics.iter().map(|interface| {
+        let ip = interface.ip.map(|ip| ip.to_string());
+        nic(Some(&interface.mac), ip, interface.network, &defaults.nic_parameters(interface))
     });
-    let disks = instance.disks.iter().map(|one| (one.size, one.mode, one.location.spindles()));
+    let disks = instance.disks.iter().map(|disk| (disk.size, disk.mode, disk.location.spindles()));
     json!({
         "tags": instance.tags,
         "admin_state": instance.admin_state.as_str(),
@@ -183,13 +184,13 @@ fn nic(
     nic
 }
 
-fn wanted(choice: &Choice<'_>) -> Value {
-    match &choice.wanted {
-        Wanted::New(op) => new(choice, op, &choice.fit),
+fn wanted(request: &Choice<'_>) -> Value {
+    match &request.wanted {
+        Wanted::New(op) => new(request, op, &request.fit),
         Wanted::Many(ops) => {
-            let all: Vec<Value> =
-                ops.iter().map(|op| new(choice, op, &choice.fit_for(op))).collect();
-            json!({ "type": "multi-allocate", "instances": all })
+            let instances: Vec<Value> =
+                ops.iter().map(|op| new(request, op, &request.fit_for(op))).collect();
+            json!({ "type": "multi-allocate", "instances": instances })
         }
         Wanted::Away(Leaving { instances, mode, groups, .. }) => {
             let names: Vec<_> = instances.iter().map(|instance| &instance.name).collect();
@@ -208,33 +209,33 @@ fn wanted(choice: &Choice<'_>) -> Value {
             "disk_space_total": instance.disks.iter().map(|disk| disk.size.0).sum::<u64>(),
             "required_nodes": 1,
             "relocate_from": [
-                choice.state.name_of_node(instance.secondary.unwrap_or(instance.primary)),
+                request.state.name_of_node(instance.secondary.unwrap_or(instance.primary)),
             ],
         }),
     }
 }
 
-fn new(choice: &Choice<'_>, op: &InstanceCreate, fit: &[String]) -> Value {
-    let Choice { cluster, state, .. } = choice;
+fn new(request: &Choice<'_>, op: &InstanceCreate, candidates: &[String]) -> Value {
+    let Choice { cluster, state, .. } = request;
     let beparams = op.beparams.over(&cluster.beparams);
-    let nics = op.nics.iter().map(|one| {
-        let ip = one.ip.filter(|ip| *ip != IpChoice::None).map(|ip| ip.to_string());
-        let network = one.own_network().and_then(|name| state.find_network(name).ok());
+    let nics = op.nics.iter().map(|interface| {
+        let ip = interface.ip.filter(|ip| *ip != IpChoice::None).map(|ip| ip.to_string());
+        let network = interface.own_network().and_then(|name| state.find_network(name).ok());
         nic(
-            one.own_mac(),
+            interface.own_mac(),
             ip,
             network.map(|network| network.uuid),
-            &one.nicparams().over(&cluster.nicparams),
+            &interface.nicparams().over(&cluster.nicparams),
         )
     });
-    let disks = op.disks.iter().map(|one| (one.size, one.mode, one.spindles));
+    let disks = op.disks.iter().map(|disk| (disk.size, disk.mode, disk.spindles));
     let default = cluster.enabled_hypervisors.first().copied();
     let hypervisor = op.hypervisor.or(default);
-    let mut request = json!({
+    let mut fields = json!({
         "type": "allocate",
         "name": op.instance_name,
         "disk_template": op.disk_template.in_ganeti(),
-        "group_name": choice.group_name(op),
+        "group_name": request.group_name(op),
         "tags": op.tags,
         "os": op.os_type.as_deref().unwrap_or_default(),
         "vcpus": beparams.vcpus,
@@ -246,9 +247,9 @@ fn new(choice: &Choice<'_>, op: &InstanceCreate, fit: &[String]) -> Value {
         "required_nodes": n_nodes(op),
         "hypervisor": hypervisor.map(HypervisorKind::as_str),
     });
-    let n_takers = state.nodes.values().filter(|node| takes_instances(node)).count();
-    if fit.len() < n_takers {
-        request["restrict-to-nodes"] = json!(fit);
+    let n_allocable = state.nodes.values().filter(|node| takes_instances(node)).count();
+    if candidates.len() < n_allocable {
+        fields["restrict-to-nodes"] = json!(candidates);
     }
-    request
+    fields
 }

@@ -26,25 +26,26 @@ pub(crate) fn risks<'a>(
     cluster: &Cluster,
     state: &ClusterState,
     info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
-    wanted: &dyn Fn(&NodeGroup) -> bool,
+    is_selected: &dyn Fn(&NodeGroup) -> bool,
 ) -> Result<BTreeMap<String, Risk>, PrepareError> {
     let policy = |group: Option<&NodeGroup>| Defaults { cluster, group }.policy();
     let description = describe(cluster, state, info_of, &policy);
     let prepared = Prepared::new(description, &Preparation::default())?;
     let layout = Layout::reported(&prepared, Rules::default());
-    let mut all = BTreeMap::new();
-    for (at, group) in state.groups.values().enumerate().filter(|(_, group)| wanted(group)) {
-        let takers = state.nodes_in(group.uuid).filter(|node| super::takes_instances(node));
-        let is_lone = takers.count() < 2;
-        let scope = prepared.nodes_of(GroupIdx::of(at));
+    let mut by_node = BTreeMap::new();
+    for (index, group) in state.groups.values().enumerate().filter(|(_, group)| is_selected(group))
+    {
+        let allocable = state.nodes_in(group.uuid).filter(|node| super::takes_instances(node));
+        let is_single_node = allocable.count() < 2;
+        let scope = prepared.nodes_of(GroupIdx::of(index));
         for &node in &scope {
             let tags = prepared.exclusion_tags(&layout, node).into_iter();
             let risk = Risk {
-                is_indispensable: !is_lone && !can_lose(&prepared, &layout, &scope, node),
-                shared_tags: tags.filter(|(_, n)| *n > 1).map(|(tag, _)| tag).collect(),
+                is_indispensable: !is_single_node && !can_lose(&prepared, &layout, &scope, node),
+                shared_tags: tags.filter(|(_, count)| *count > 1).map(|(tag, _)| tag).collect(),
             };
-            all.insert(prepared.description.node(node).name.clone(), risk);
+            by_node.insert(prepared.description.node(node).name.clone(), risk);
         }
     }
-    Ok(all)
+    Ok(by_node)
 }

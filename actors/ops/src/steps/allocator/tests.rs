@@ -16,12 +16,13 @@ use crate::samples::{create, create_mirrored, failover, somewhere};
 
 /// Node 3 has the most free memory and node 1 the least; `web1` is on node 2.
 fn uneven() -> Rig {
-    let mut rig = Rig::with_running();
+    let mut fixture = Rig::with_running();
     for (number, free) in [(1, 2000), (2, 4000), (3, 5000)] {
-        let info = NodeInfo { memory_total: MiB(8192), memory_free: MiB(free), ..rig.info.clone() };
-        rig.infos.insert(node_id(number), info);
+        let info =
+            NodeInfo { memory_total: MiB(8192), memory_free: MiB(free), ..fixture.info.clone() };
+        fixture.infos.insert(node_id(number), info);
     }
-    rig
+    fixture
 }
 
 fn second(op: InstanceCreate) -> InstanceCreate {
@@ -30,13 +31,13 @@ fn second(op: InstanceCreate) -> InstanceCreate {
 }
 
 /// The input that the external allocator gets for an opcode.
-fn request(rig: &Rig, op: impl Into<OpCode>) -> String {
-    let facts = rig.facts(&op.into()).expect("they can be named");
-    let of_program = |(_, query, _): (NodeUuid, FactQuery, Fact)| match query {
+fn request(fixture: &Rig, op: impl Into<OpCode>) -> String {
+    let facts = fixture.facts(&op.into()).expect("they can be named");
+    let allocator_input = |(_, query, _): (NodeUuid, FactQuery, Fact)| match query {
         FactQuery::Allocator { request, .. } => Some(request),
         _ => None,
     };
-    facts.answers.into_iter().find_map(of_program).expect("a program is asked")
+    facts.answers.into_iter().find_map(allocator_input).expect("a program is asked")
 }
 
 fn document(text: &str) -> Value {
@@ -45,11 +46,11 @@ fn document(text: &str) -> Value {
 
 // covers: X151 X155
 #[test]
-fn who_reads_the_request_as_hail_does_chooses_the_same() {
+fn hail_compatible_allocator_selects_the_same_nodes_as_the_built_in_one() {
     for op in [create(), create_mirrored()] {
-        let mut rig = uneven();
+        let mut fixture = uneven();
         let Asked { description, request } =
-            gantry_placement::request::read(request(&rig, second(op.clone())).as_bytes())
+            gantry_placement::request::read(request(&fixture, second(op.clone())).as_bytes())
                 .expect("it is of the protocol");
         let mut prepared =
             Prepared::new(description, &Preparation::default()).expect("it makes sense");
@@ -58,20 +59,21 @@ fn who_reads_the_request_as_hail_does_chooses_the_same() {
         let Answered::Nodes(theirs) = answer.result else { panic!("{answer:?}") };
         let ours = InstanceCreate { iallocator: None, ..second(op) };
         let name = ours.instance_name.clone();
-        rig.run(ours);
-        let placed = rig.state.instance_by_name(&name).expect("it was made");
-        let ours: Vec<String> = placed.nodes().map(|node| rig.state.name_of_node(node)).collect();
+        fixture.run(ours);
+        let placed = fixture.state.instance_by_name(&name).expect("it was made");
+        let ours: Vec<String> =
+            placed.nodes().map(|node| fixture.state.name_of_node(node)).collect();
         assert_eq!(theirs, ours);
     }
 }
 
 // covers: X152 X153
 #[test]
-fn a_node_is_described_with_what_it_has_and_what_its_instances_may_use() {
-    let mut rig = uneven();
-    let document = document(&request(&rig, second(create())));
-    let instance = rig.instance().clone();
-    let cluster = rig.state.cluster.clone().expect("there is one");
+fn node_is_described_with_its_resources_and_committed_memory() {
+    let mut fixture = uneven();
+    let document = document(&request(&fixture, second(create())));
+    let instance = fixture.instance().clone();
+    let cluster = fixture.state.cluster.clone().expect("there is one");
     let memory = instance.beparams.over(&cluster.beparams).maxmem;
     let node = &document["nodes"]["node2"];
     for (key, value) in [
@@ -80,28 +82,28 @@ fn a_node_is_described_with_what_it_has_and_what_its_instances_may_use() {
         ("total_memory", json!(8192)),
         ("i_pri_memory", json!(memory)),
         ("i_pri_up_memory", json!(memory)),
-        ("total_cpus", json!(rig.info.cpus)),
+        ("total_cpus", json!(fixture.info.cpus)),
     ] {
         assert_eq!(node[key], value, "{key}");
     }
     let group = node["group"].as_str().expect("an id");
     assert_eq!(document["nodegroups"][group]["name"], "default");
     assert_eq!(node["ndparams"]["spindle_count"], 1);
-    rig.mark(AdminState::Down);
-    let down = self::document(&request(&rig, second(create())));
+    fixture.mark(AdminState::Down);
+    let down = self::document(&request(&fixture, second(create())));
     assert_eq!(down["nodes"]["node2"]["i_pri_memory"], memory);
     assert_eq!(down["nodes"]["node2"]["i_pri_up_memory"], 0);
 }
 
 #[test]
-fn a_node_of_which_nothing_is_known_is_told_to_be_offline() {
-    let mut rig = uneven();
-    rig.change_node(3, |node| node.offline = true);
-    let offline = document(&request(&rig, second(create())));
+fn node_without_resource_data_is_described_as_offline() {
+    let mut fixture = uneven();
+    fixture.change_node(3, |node| node.offline = true);
+    let offline = document(&request(&fixture, second(create())));
     assert_eq!(offline["nodes"]["node3"]["offline"], true);
     assert_eq!(offline["nodes"]["node3"]["total_memory"], Value::Null);
-    rig.change_node(3, |node| node.drained = true);
-    let drained = document(&request(&rig, second(create())));
+    fixture.change_node(3, |node| node.drained = true);
+    let drained = document(&request(&fixture, second(create())));
     assert_eq!(drained["nodes"]["node3"]["drained"], true);
     assert_eq!(drained["nodes"]["node3"]["free_memory"], 5000);
 }
@@ -109,35 +111,35 @@ fn a_node_of_which_nothing_is_known_is_told_to_be_offline() {
 // covers: X154 X163
 #[test]
 fn an_instance_is_described_with_its_disks_and_nodes() {
-    let rig = uneven();
-    let document = document(&request(&rig, second(create())));
+    let fixture = uneven();
+    let document = document(&request(&fixture, second(create())));
     let web1 = &document["instances"]["web1"];
-    let sizes: Vec<u64> = rig.instance().disks.iter().map(|disk| disk.size.0).collect();
+    let sizes: Vec<u64> = fixture.instance().disks.iter().map(|disk| disk.size.0).collect();
     assert_eq!(web1["nodes"], json!(["node2"]));
     assert_eq!(web1["admin_state"], "up");
     assert_eq!(web1["disk_template"], "file");
     assert_eq!(web1["disk_space_total"], sizes.iter().sum::<u64>());
     assert_eq!(web1["disks"][0]["size"], sizes[0]);
-    assert_eq!(web1["hypervisor"], rig.instance().hypervisor().as_str());
+    assert_eq!(web1["hypervisor"], fixture.instance().hypervisor().as_str());
 }
 
 // covers: X155
 #[test]
-fn nodes_that_are_not_fit_are_left_out_of_a_request() {
-    let mut rig = uneven();
-    let all = document(&request(&rig, second(create())));
-    assert_eq!(all["request"]["restrict-to-nodes"], Value::Null);
-    assert_eq!(all["request"]["required_nodes"], 1);
-    assert_eq!(all["request"]["disk_space_total"], 1024 + 512);
-    rig.no_image_at = Some(node_id(1));
-    let some = document(&request(&rig, second(create())));
-    assert_eq!(some["request"]["restrict-to-nodes"], json!(["node2", "node3"]));
+fn request_is_restricted_to_candidate_nodes() {
+    let mut fixture = uneven();
+    let unrestricted = document(&request(&fixture, second(create())));
+    assert_eq!(unrestricted["request"]["restrict-to-nodes"], Value::Null);
+    assert_eq!(unrestricted["request"]["required_nodes"], 1);
+    assert_eq!(unrestricted["request"]["disk_space_total"], 1024 + 512);
+    fixture.no_image_at = Some(node_id(1));
+    let restricted = document(&request(&fixture, second(create())));
+    assert_eq!(restricted["request"]["restrict-to-nodes"], json!(["node2", "node3"]));
 }
 
 // covers: X158
 #[test]
-fn an_instance_that_leaves_its_node_names_it() {
-    let mut rig = Rig::new();
+fn relocation_request_names_the_node_to_leave() {
+    let mut fixture = Rig::new();
     let diskless = InstanceCreate {
         disk_template: DiskTemplate::Diskless,
         disks: Vec::new(),
@@ -145,10 +147,10 @@ fn an_instance_that_leaves_its_node_names_it() {
         osparams: Default::default(),
         ..create()
     };
-    rig.run(diskless);
+    fixture.run(diskless);
     let op =
         gantry_model::opcodes::InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let request = &document(&request(&rig, op))["request"];
+    let request = &document(&request(&fixture, op))["request"];
     let expected = json!({
         "type": "relocate",
         "name": "web1",

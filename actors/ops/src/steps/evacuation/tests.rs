@@ -13,12 +13,12 @@ fn evacuate(mode: &str) -> OpCode {
 }
 
 /// Runs an opcode and the jobs that it submits, and returns their kinds.
-fn run_all(rig: &mut Rig, op: OpCode) -> Vec<&'static str> {
-    rig.run(op);
+fn run_all(fixture: &mut Rig, op: OpCode) -> Vec<&'static str> {
+    fixture.run(op);
     let jobs: Vec<OpCode> =
-        rig.state.jobs.values().map(|job| job.ops[0].input.op.clone()).collect();
+        fixture.state.jobs.values().map(|job| job.ops[0].input.op.clone()).collect();
     let run = |op: OpCode| {
-        rig.run(op.clone());
+        fixture.run(op.clone());
         op.op_id()
     };
     jobs.into_iter().map(run).collect()
@@ -39,15 +39,18 @@ fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
         (stopped, "FAILOVER"),
         (dead, "FAILOVER"),
     ];
-    for (mut rig, how) in cases {
-        assert_eq!(run_all(&mut rig, evacuate("primary-only")), [format!("OP_INSTANCE_{how}")]);
-        assert_ne!(rig.instance().primary, node_id(2));
+    for (mut fixture, kind) in cases {
+        assert_eq!(
+            run_all(&mut fixture, evacuate("primary-only")),
+            [format!("OP_INSTANCE_{kind}")]
+        );
+        assert_ne!(fixture.instance().primary, node_id(2));
     }
 }
 
 // covers: O30
 #[test]
-fn nothing_moves_if_an_instance_cannot() {
+fn nothing_moves_if_one_instance_cannot_be_evacuated() {
     let text = Rig::with_running().refusal(evacuate("all")).1;
     assert!(text.contains("web1 (its disks exist only on its node)"), "{text}");
 }
@@ -55,12 +58,15 @@ fn nothing_moves_if_an_instance_cannot() {
 // covers: S146 S147
 #[test]
 fn secondary_replicas_leave_a_node_too() {
-    let mut rig = with_mirrored();
+    let mut fixture = with_mirrored();
     run_all(
-        &mut rig,
+        &mut fixture,
         op("NODE_EVACUATE", json!({ "node_name": "node3", "mode": "secondary-only" })),
     );
-    assert_eq!((rig.instance().primary, rig.instance().secondary), (node_id(2), Some(node_id(1))));
+    assert_eq!(
+        (fixture.instance().primary, fixture.instance().secondary),
+        (node_id(2), Some(node_id(1)))
+    );
 }
 
 // covers: O50 O56
@@ -69,9 +75,9 @@ fn an_instance_leaves_its_group() {
     let change = op("INSTANCE_CHANGE_GROUP", json!({ "instance_name": "web1" }));
     assert_eq!(with_movable().refusal(change.clone()).1, "There are no possible target groups");
     for op in [change, op("GROUP_EVACUATE", json!({ "group_name": "default" }))] {
-        let mut rig = with_rack(with_movable());
-        run_all(&mut rig, op);
-        assert_eq!(rig.instance().primary, node_id(3));
+        let mut fixture = with_rack(with_movable());
+        run_all(&mut fixture, op);
+        assert_eq!(fixture.instance().primary, node_id(3));
     }
 }
 

@@ -64,9 +64,13 @@ pub(crate) fn of_instance(
     config.set(INSTANCE, "minmem", beparams.minmem);
     config.set(INSTANCE, "memory", beparams.maxmem);
     config.set(INSTANCE, "vcpus", beparams.vcpus);
-    beparams.rows().into_iter().for_each(|(name, value)| config.set(BACKEND, name, value));
+    for (name, value) in beparams.rows() {
+        config.set(BACKEND, name, value);
+    }
     let hvparams = cluster.hvparams_of(instance);
-    for spec in instance.hypervisor().specs().iter().filter(|it| !CLUSTER_ONLY.contains(&it.name)) {
+    for spec in
+        instance.hypervisor().specs().iter().filter(|spec| !CLUSTER_ONLY.contains(&spec.name))
+    {
         let Some(value) = hvparams.get(spec.name) else { continue };
         let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
         config.set(if is_unchanged { UNCHANGED } else { HYPERVISOR }, spec.name, value.to_text());
@@ -84,7 +88,8 @@ pub(crate) fn of_instance(
     if contents.include_private {
         config.private = instance.osparams_private.clone();
     }
-    add_devices(&mut config, state, instance).map(|()| config)
+    add_devices(&mut config, state, instance)?;
+    Ok(config)
 }
 
 fn add_devices(
@@ -154,26 +159,26 @@ pub(super) fn read<T: DeserializeOwned>(
 
 /// Completes an import opcode with the values of an export. Values in the opcode take precedence.
 pub(crate) fn fill(
-    given: &InstanceCreate,
-    found: &FoundExport,
+    requested: &InstanceCreate,
+    export: &FoundExport,
     cluster: &Cluster,
 ) -> Result<Filled, Fault> {
-    let config = &found.config;
+    let config = &export.config;
     let version = config.get(EXPORT, "version").unwrap_or_default();
     if version != "0" {
         return Err(invalid("version", version));
     }
     let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
-    let mut op = given.clone();
+    let mut op = requested.clone();
     let mut warnings = Vec::new();
     let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
     let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
-    let config = &if found.is_signed {
+    let config = &if export.is_signed {
         config.clone()
     } else {
-        super::untrusted::confine(found, given, cluster, &os)?
+        super::untrusted::confine(export, requested, cluster, &os)?
     };
-    if op.mode == CreateMode::Restore && !found.is_signed {
+    if op.mode == CreateMode::Restore && !export.is_signed {
         warnings.push(
             " - WARNING: The backup is not signed with the present key. Unless it is older \
              than that key, a node may have forged it"
@@ -186,18 +191,18 @@ pub(crate) fn fill(
     op.force_variant = true;
     if op.tags.is_empty() {
         let tags = config.section(INSTANCE).filter(|(key, _)| *key == "tags");
-        op.tags = tags.flat_map(|(_, all)| all.split_whitespace()).map(str::to_owned).collect();
+        op.tags = tags.flat_map(|(_, tags)| tags.split_whitespace()).map(str::to_owned).collect();
     }
     fill_hypervisor(&mut op, config, &cluster.hypervisor_defaults(&os), &mut warnings)?;
     fill_backend(&mut op, config, cluster)?;
     fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
-    fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
-    if !found.is_signed {
-        super::untrusted::check_routes(given, &op.nics, cluster)?;
+    fill_nics(&mut op, config, cluster, old_name == requested.instance_name)?;
+    if !export.is_signed {
+        super::untrusted::check_routes(requested, &op.nics, cluster)?;
     }
     // The metadata NIC exposes the cluster's private defaults, so untrusted exports cannot add it.
-    let is_trusted = op.instance_communication || found.is_signed;
-    let is_trusted = is_trusted || given.nics.iter().any(NicRequest::is_for_communication);
+    let is_trusted = op.instance_communication || export.is_signed;
+    let is_trusted = is_trusted || requested.nics.iter().any(NicRequest::is_for_communication);
     if !is_trusted && op.nics.iter().any(NicRequest::is_for_communication) {
         op.nics.retain(|nic| !nic.is_for_communication());
         warnings.push(
@@ -206,7 +211,7 @@ pub(crate) fn fill(
                 .to_owned(),
         );
     }
-    let mut dumps = fill_disks(&mut op, found, &mut warnings)?;
+    let mut dumps = fill_disks(&mut op, export, &mut warnings)?;
     firmware::add_to(&mut op, cluster);
     dumps.resize(op.disks.len(), None);
     Ok(Filled { op, os, old_name: old_name.to_string(), dumps, warnings })
@@ -221,30 +226,32 @@ fn fill_hypervisor(
     let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
     op.hypervisor = op.hypervisor.or(exported);
     let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
-    let mut own = HvOverrides::none(kind);
+    let mut overrides = HvOverrides::none(kind);
     let mut unknown = Vec::new();
-    let defaults = own.over(inherited);
+    let defaults = overrides.over(inherited);
     for section in [UNCHANGED, HYPERVISOR] {
         for (name, text) in config.section(section) {
-            if CLUSTER_ONLY.contains(&name.as_str()) || op.hvparams.names().any(|it| it == name) {
+            if CLUSTER_ONLY.contains(&name.as_str())
+                || op.hvparams.names().any(|overridden| overridden == name)
+            {
                 continue;
             }
             let Some(default) = defaults.get(name) else {
                 unknown.push(name);
                 continue;
             };
-            let is_implied =
-                op.identify_defaults || config.section(UNCHANGED).any(|it| it == (name, text));
+            let is_implied = op.identify_defaults
+                || config.section(UNCHANGED).any(|entry| entry == (name, text));
             // Ganeti writes Python's `None` for a parameter without a value.
             if text != "None" && !(is_implied && default.to_text() == *text) {
-                own.set(name, text).map_err(|error| {
+                overrides.set(name, text).map_err(|error| {
                     wrong_input(format!("config.ini of the export: {error}; -H overrides it"))
                 })?;
             }
         }
     }
-    op.hvparams.put_into(&mut own).map_err(|error| guest::refused(&error))?;
-    op.hvparams = GivenParams::from(&own);
+    op.hvparams.put_into(&mut overrides).map_err(|error| guest::refused(&error))?;
+    op.hvparams = GivenParams::from(&overrides);
     warnings.extend(some_names(unknown).map(|names| {
         format!(" - WARNING: Hypervisor {kind} lacks these parameters of the export: {names}")
     }));
@@ -256,13 +263,14 @@ fn fill_backend(
     config: &ExportConfig,
     cluster: &Cluster,
 ) -> Result<(), Fault> {
-    let given = op.beparams.rows();
+    let overridden = op.beparams.rows();
     let defaults = cluster.beparams.rows();
-    for name in BackendOverrides::names().filter(|name| !given.contains_key(name)) {
-        let old = || config.get(INSTANCE, "memory").filter(|_| name.ends_with("mem"));
-        let found = config.get(BACKEND, name).or(config.get(INSTANCE, name)).or_else(old);
-        let is_default = |text: &&str| defaults.iter().any(|it| (it.0, &*it.1) == (name, *text));
-        if let Some(text) = found.filter(|text| !(op.identify_defaults && is_default(text))) {
+    for name in BackendOverrides::names().filter(|name| !overridden.contains_key(name)) {
+        let legacy = || config.get(INSTANCE, "memory").filter(|_| name.ends_with("mem"));
+        let exported = config.get(BACKEND, name).or(config.get(INSTANCE, name)).or_else(legacy);
+        let is_default =
+            |text: &&str| defaults.iter().any(|default| (default.0, &*default.1) == (name, *text));
+        if let Some(text) = exported.filter(|text| !(op.identify_defaults && is_default(text))) {
             op.beparams.set(name, text).map_err(|_| invalid(name, text))?;
         }
     }
@@ -275,14 +283,16 @@ fn fill_os(
     defaults: &gantry_model::config::exports::Section,
 ) {
     let hidden = op.osparams_private.names().chain(op.osparams_secret.names());
-    let given: Vec<String> = hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();
-    for (name, value) in config.section(OS).filter(|(name, _)| !given.contains(name)) {
+    let overridden: Vec<String> =
+        hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();
+    for (name, value) in config.section(OS).filter(|(name, _)| !overridden.contains(name)) {
         let is_default = op.identify_defaults && defaults.get(name) == Some(value);
         if !is_default && !config.private.contains(name) {
             op.osparams.insert(name.clone(), value.clone());
         }
     }
-    let inherited = config.private.clone().filter(|name| !given.iter().any(|own| own == name));
+    let inherited =
+        config.private.clone().filter(|name| !overridden.iter().any(|other| other == name));
     let private = op.osparams_private.with(&inherited);
     op.osparams_private = private.without_value(PARAMETER_DEFAULT);
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
@@ -308,50 +318,53 @@ fn fill_nics(
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
         // Nothing depends on this NIC's address, and the target cluster uses the same range.
         if nic.network.is_some() && nic.is_for_communication() {
-            let own = cluster.settings.communication_network.clone();
-            nic.network = own.map(|name| OrNone(Some(name))).or(nic.network);
+            let local = cluster.settings.communication_network.clone();
+            nic.network = local.map(|name| OrNone(Some(name))).or(nic.network);
             nic.ip = Some(IpChoice::Pool);
         }
         if nic.network.is_none() {
-            let usual = &cluster.nicparams;
-            let all = !op.identify_defaults;
+            let defaults = &cluster.nicparams;
+            let keep_defaults = !op.identify_defaults;
             let mode = read(config, &key("mode"))?;
-            nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
-            nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
+            nic.mode =
+                mode.filter(|mode| keep_defaults || *mode != defaults.mode).map(OrDefault::Own);
+            nic.link =
+                read(config, &key("link"))?.filter(|link| keep_defaults || *link != defaults.link);
             // An empty VLAN must be kept if the cluster's default is not empty.
             let vlan: String = read(config, &key("vlan"))?.unwrap_or_default();
-            nic.vlan = Some(vlan).filter(|vlan| (all && !vlan.is_empty()) || *vlan != usual.vlan);
+            nic.vlan = Some(vlan)
+                .filter(|vlan| (keep_defaults && !vlan.is_empty()) || *vlan != defaults.vlan);
         }
         match op.nics.get_mut(index) {
-            Some(given) => *given = changed_nic(nic, given.clone(), is_same_name),
+            Some(requested) => *requested = changed_nic(nic, requested.clone(), is_same_name),
             None => op.nics.push(nic),
         }
     }
     Ok(())
 }
 
-fn changed_nic(mut old: NicRequest, given: NicRequest, is_same_name: bool) -> NicRequest {
-    let is_other_network = given.network != old.network;
-    let leaves_network = old.network.is_some() && is_other_network;
-    if given.own_network().is_some() && is_other_network {
-        old = NicRequest {
-            mac: old.mac,
-            name: old.name,
-            ip: old.ip.map(|_| IpChoice::Pool),
+fn changed_nic(mut exported: NicRequest, requested: NicRequest, is_same_name: bool) -> NicRequest {
+    let is_other_network = requested.network != exported.network;
+    let leaves_network = exported.network.is_some() && is_other_network;
+    if requested.own_network().is_some() && is_other_network {
+        exported = NicRequest {
+            mac: exported.mac,
+            name: exported.name,
+            ip: exported.ip.map(|_| IpChoice::Pool),
             ..NicRequest::default()
         };
-    } else if leaves_network && (given.link.is_some() || given.network.is_some()) {
-        old = NicRequest { mac: old.mac, name: old.name, ..NicRequest::default() };
+    } else if leaves_network && (requested.link.is_some() || requested.network.is_some()) {
+        exported = NicRequest { mac: exported.mac, name: exported.name, ..NicRequest::default() };
     }
     NicRequest {
         // As in Ganeti, `auto` keeps the exported MAC address if the instance keeps its name.
-        mac: given.mac.filter(|mac| mac != "auto" || !is_same_name).or(old.mac),
-        ip: given.ip.or(old.ip),
-        name: given.name.or(old.name),
-        network: given.network.or(old.network),
-        mode: given.mode.or(old.mode),
-        link: given.link.or(old.link),
-        vlan: given.vlan.or(old.vlan),
+        mac: requested.mac.filter(|mac| mac != "auto" || !is_same_name).or(exported.mac),
+        ip: requested.ip.or(exported.ip),
+        name: requested.name.or(exported.name),
+        network: requested.network.or(exported.network),
+        mode: requested.mode.or(exported.mode),
+        link: requested.link.or(exported.link),
+        vlan: requested.vlan.or(exported.vlan),
     }
 }
 
@@ -368,10 +381,10 @@ fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
 }
 
 fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
-    let needed = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
+    let required = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
     let exported = |index| {
         let key = |name: &str| format!("disk{index}_{name}");
-        let size = MiB(needed(&key("size"))?);
+        let size = MiB(required(&key("size"))?);
         let name = read(config, &key("name"))?;
         let mode = read::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
         Ok(Exported {
@@ -380,7 +393,7 @@ fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
             bytes: number(config, &key("dump_bytes"))?,
         })
     };
-    match needed("disk_count")? {
+    match required("disk_count")? {
         count if count > DISKS_MAX.into() => Err(invalid("disk_count", &count.to_string())),
         count => (0..count).map(exported).collect(),
     }
@@ -403,17 +416,17 @@ fn check_dump(
     old: &Exported,
     new: &DiskRequest,
     is_raw: bool,
-    found: &FoundExport,
+    export: &FoundExport,
 ) -> Result<(), DumpError> {
     let file = &old.file;
     let size = old.disk.size;
     let bytes =
-        *found.dump_bytes.get(file).ok_or_else(|| DumpError::Missing { file: file.clone() })?;
-    let whole = size.0.saturating_mul(1 << 20);
-    if old.bytes.map_or(is_raw && bytes < whole, |written| written != bytes) {
-        let written = old.bytes.unwrap_or(whole);
+        *export.dump_bytes.get(file).ok_or_else(|| DumpError::Missing { file: file.clone() })?;
+    let disk_bytes = size.0.saturating_mul(1 << 20);
+    if old.bytes.map_or(is_raw && bytes < disk_bytes, |written| written != bytes) {
+        let written = old.bytes.unwrap_or(disk_bytes);
         Err(DumpError::Damaged { file: file.clone(), bytes, written })
-    } else if (is_raw || bytes == whole) && size > new.size {
+    } else if (is_raw || bytes == disk_bytes) && size > new.size {
         Err(DumpError::DiskTooSmall { size: new.size, needed: size })
     } else {
         Ok(())
@@ -423,10 +436,10 @@ fn check_dump(
 /// Assigns the dumps to the disks of `op` in order. Firmware disks are matched by name.
 fn fill_disks(
     op: &mut InstanceCreate,
-    found: &FoundExport,
+    export: &FoundExport,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Option<String>>, Fault> {
-    let mut exported = exported_disks(&found.config)?;
+    let mut exported = exported_disks(&export.config)?;
     if op.disks.is_empty() && op.disk_template != DiskTemplate::Diskless {
         if exported.is_empty() {
             return Err(wrong_input("the export has no disks; import it with -t diskless"));
@@ -434,8 +447,8 @@ fn fill_disks(
         op.disks = exported.iter().map(|old| old.disk.clone()).collect();
     }
     for disk in exported.iter().map(|old| &old.disk).filter(|disk| disk.is_firmware()) {
-        let lacks = |_: &&DiskRequest| op.disks.iter().all(|it| it.name != disk.name);
-        if let Some(first) = op.disks.first().filter(lacks).cloned() {
+        let is_missing = |_: &&DiskRequest| op.disks.iter().all(|other| other.name != disk.name);
+        if let Some(first) = op.disks.first().filter(is_missing).cloned() {
             op.disks.push(DiskRequest {
                 vg: first.vg,
                 ext_params: first.ext_params,
@@ -448,10 +461,12 @@ fn fill_disks(
         let fits = |old: &Exported| {
             if disk.is_firmware() { old.disk.name == disk.name } else { !old.disk.is_firmware() }
         };
-        let old = exported.iter().position(fits).map(|at| exported.remove(at));
+        let old = exported.iter().position(fits).map(|position| exported.remove(position));
         let is_raw = op.os_type.is_none() || disk.is_firmware();
-        let checked = old.iter().try_for_each(|old| check_dump(old, disk, is_raw, found));
-        checked.map_err(|why| wrong_input(format!("disk {index}: {why}")))?;
+        if let Some(old) = &old {
+            check_dump(old, disk, is_raw, export)
+                .map_err(|error| wrong_input(format!("disk {index}: {error}")))?;
+        }
         dumps.push(old.map(|old| old.file));
     }
     // A cross-cluster move removes the original afterwards, so it must not drop data.

@@ -68,7 +68,7 @@ pub fn harmless_private(config: &ExportConfig) -> Vec<String> {
 
 fn stays_in_guest(name: &str, value: &str) -> bool {
     // A passthrough disk lets the guest send commands to a device of the node.
-    let is_passthrough = DiskType::from_word(value).is_some_and(DiskType::is_passthrough);
+    let is_passthrough = DiskType::from_name(value).is_some_and(DiskType::is_passthrough);
     GUEST_TEXTS.contains(&name)
         || (GUEST_WORDS.contains(&name) && is_word(value) && !is_passthrough)
         || (HARMLESS_IF_EMPTY.contains(&name) && value.is_empty())
@@ -80,15 +80,16 @@ fn stays_in_guest(name: &str, value: &str) -> bool {
 /// # Errors
 /// `WrongInput` if the export customizes values that affect the node, and `op` does not set them.
 pub(super) fn confine(
-    found: &FoundExport,
+    export: &FoundExport,
     op: &InstanceCreate,
     cluster: &Cluster,
     os: &str,
 ) -> Result<ExportConfig, Fault> {
-    let mut config = found.config.clone();
+    let mut config = export.config.clone();
     let mut options = Vec::new();
     let kind: Option<HypervisorKind> = read(&config, HYPERVISOR)?;
-    if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|given| given == *kind)) {
+    if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|requested| requested == *kind))
+    {
         let values = confine_hypervisor(&mut config, op, cluster, kind, os);
         let is_container = matches!(kind, HypervisorKind::Chroot | HypervisorKind::Lxc);
         if !values.is_empty() {
@@ -97,7 +98,7 @@ pub(super) fn confine(
             options.push(format!("-H {kind}"));
         }
     }
-    options.extend(confine_os(&mut config, &found.harmless_private, op, cluster, os));
+    options.extend(confine_os(&mut config, &export.harmless_private, op, cluster, os));
     if options.is_empty() {
         return Ok(config);
     }
@@ -111,17 +112,18 @@ pub(super) fn confine(
 /// Rejects a routed address that the operator did not give: the node would send its own packets for
 /// that address to the guest.
 pub(super) fn check_routes(
-    given: &InstanceCreate,
+    requested: &InstanceCreate,
     nics: &[NicRequest],
     cluster: &Cluster,
 ) -> Result<(), Fault> {
     for (index, nic) in nics.iter().enumerate() {
         let mode = nic.mode.and_then(OrDefault::own).unwrap_or(cluster.nicparams.mode);
         let is_routed = mode == NicMode::Routed && nic.own_network().is_none();
-        let is_given = given.nics.get(index).is_some_and(|given| given.ip.is_some());
+        let is_requested =
+            requested.nics.get(index).is_some_and(|requested| requested.ip.is_some());
         if let Some(IpChoice::Address(ip)) = nic.ip
             && is_routed
-            && !is_given
+            && !is_requested
         {
             return Err(wrong_input(format!(
                 "the source would make the node route {ip} to the guest; if that is right, \
@@ -141,7 +143,7 @@ fn confine_hypervisor(
     os: &str,
 ) -> Vec<String> {
     let inherited = HvOverrides::none(kind).over(&cluster.hypervisor_defaults(os));
-    let mut chosen = Vec::new();
+    let mut to_confirm = Vec::new();
     for section in [UNCHANGED, HYPERVISOR] {
         let Some(values) = config.sections.get_mut(section) else { continue };
         values.retain(|name, value| {
@@ -150,22 +152,22 @@ fn confine_hypervisor(
                 return true;
             };
             if stays_in_guest(name, value)
-                || inherited.get(name).is_some_and(|own| own.to_text() == *value)
+                || inherited.get(name).is_some_and(|default| default.to_text() == *value)
             {
                 return true;
             }
-            let is_unchosen = section == UNCHANGED
+            let is_default = section == UNCHANGED
                 || value == "None"
                 || spec.default.to_text() == *value
                 || GANETI_DEFAULTS.contains(&(name, value))
                 || CLUSTER_ONLY.contains(&spec.name);
-            if !is_unchosen && !op.hvparams.names().any(|given| given == name) {
-                chosen.push(format!("{name}={}", quoted(value)));
+            if !is_default && !op.hvparams.names().any(|overridden| overridden == name) {
+                to_confirm.push(format!("{name}={}", quoted(value)));
             }
             false
         });
     }
-    chosen
+    to_confirm
 }
 
 /// Returns the command-line options with the OS parameters that the operator must confirm. OS
@@ -185,14 +187,14 @@ fn confine_os(
         return Vec::new();
     }
     let inherited = cluster.settings.os.filled(os, &Default::default());
-    let is_given = |name: &str| {
+    let is_overridden = |name: &str| {
         let mut hidden = op.osparams_private.names().chain(op.osparams_secret.names());
-        op.osparams.contains_key(name) || hidden.any(|given| given == name)
+        op.osparams.contains_key(name) || hidden.any(|overridden| overridden == name)
     };
     let needs_operator = |name: &str, value: &str| {
-        !is_given(name)
+        !is_overridden(name)
             && !is_word_list(value)
-            && inherited.get(name).is_none_or(|own| own != value)
+            && inherited.get(name).is_none_or(|default| default != value)
     };
     let public = config.section(OS).filter(|(name, value)| needs_operator(name, value));
     let public: Vec<_> =
@@ -200,7 +202,7 @@ fn confine_os(
     let private = config
         .private
         .names()
-        .filter(|name| !is_given(name) && !harmless_private.iter().any(|known| known == name));
+        .filter(|name| !is_overridden(name) && !harmless_private.iter().any(|known| known == name));
     let private: Vec<_> = private.map(|name| format!("{}=...", quoted(name))).collect();
     let options = [("-O", public), ("--os-parameters-private", private)].into_iter();
     options

@@ -27,22 +27,22 @@ fn free_memory(
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
-    least: MiB,
+    min_memory: MiB,
 ) -> Result<MiB, Fault> {
     let info = need(facts, node, &Question::node())?;
-    let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
+    let free = memory::free_for(state, node.uuid, info, spec.instance, spec.memory);
     // `mem_path` may be a hugetlbfs or a tmpfs, so either kind of memory will do.
     let free = match &spec.hvparams {
         HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
         _ => free,
     };
-    if free >= least {
+    if free >= min_memory {
         return Ok(free);
     }
     let text = format!(
         "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \
          for other instances does not count as free",
-        node.name, spec.name, least
+        node.name, spec.name, min_memory
     );
     Err(Fault::new(FaultCode::InsufficientResources, text))
 }
@@ -54,12 +54,12 @@ pub(crate) fn can_run(
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
-    least: MiB,
+    min_memory: MiB,
 ) -> Result<Option<MiB>, Fault> {
     if let Some(instance) = state.instances.get(&spec.instance) {
         disk_damage::check_intact(instance)?;
     }
-    fits_on_node(state, facts, node, spec, least)
+    fits_on_node(state, facts, node, spec, min_memory)
 }
 
 /// Like [`can_run`], but does not check the disks for damage.
@@ -68,12 +68,12 @@ pub(crate) fn fits_on_node(
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
-    least: MiB,
+    min_memory: MiB,
 ) -> Result<Option<MiB>, Fault> {
     if let Some(instance) = state.instances.get(&spec.instance) {
         firmware::check(instance, &spec.hvparams)?;
     }
-    let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;
+    let free = free_memory(state, facts, node, spec, min_memory.min(spec.memory))?;
     need(facts, node, &Question::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))
 }

@@ -14,45 +14,45 @@ use crate::samples::{create, failover, migrate, startup, with_mirrored};
 
 /// `web1` runs on node 2 with shared disks. Node 3 has more free memory than node 1.
 fn shared() -> Rig {
-    let mut rig = Rig::new();
+    let mut fixture = Rig::new();
     for (number, free) in [(1, 3000), (2, 3000), (3, 4000)] {
-        let info = NodeInfo { memory_free: MiB(free), ..rig.info.clone() };
-        rig.infos.insert(node_id(number), info);
+        let info = NodeInfo { memory_free: MiB(free), ..fixture.info.clone() };
+        fixture.infos.insert(node_id(number), info);
     }
-    rig.change_cluster(|cluster| {
+    fixture.change_cluster(|cluster| {
         cluster.enabled_disk_templates.push(DiskTemplate::SharedFile);
         cluster.shared_file_storage_dir = "/shared".into();
     });
-    rig.run(InstanceCreate { disk_template: DiskTemplate::SharedFile, ..create() });
-    rig
+    fixture.run(InstanceCreate { disk_template: DiskTemplate::SharedFile, ..create() });
+    fixture
 }
 
-fn first_line(rig: &Rig, op: &OpCode) -> String {
-    let plan = rig.check(op).expect("it can go somewhere");
-    let says = all_steps(op, &plan).into_iter().find_map(|step| step.says).expect("it speaks");
-    says.lines().next().unwrap_or_default().to_owned()
+fn first_line(fixture: &Rig, op: &OpCode) -> String {
+    let plan = fixture.check(op).expect("it can go somewhere");
+    let message = all_steps(op, &plan).into_iter().find_map(|step| step.says).expect("it speaks");
+    message.lines().next().unwrap_or_default().to_owned()
 }
 
 // covers: S90 S94
 #[test]
-fn the_emptiest_other_node_is_chosen_and_that_is_said() {
+fn emptiest_other_node_is_selected_and_logged() {
     for op in [OpCode::from(failover()), migrate().into()] {
-        let mut rig = shared();
+        let mut fixture = shared();
         let text = " - INFO: Selected nodes for instance web1 via iallocator hail: node3";
-        assert_eq!(first_line(&rig, &op), text);
-        rig.run(op);
-        assert_eq!(rig.instance().primary, node_id(3));
+        assert_eq!(first_line(&fixture, &op), text);
+        fixture.run(op);
+        assert_eq!(fixture.instance().primary, node_id(3));
     }
 }
 
 #[test]
-fn nodes_that_could_not_take_it_are_not_chosen() {
-    let mut rig = shared();
-    rig.change_node(3, |node| node.drained = true);
-    rig.run(failover());
-    assert_eq!(rig.instance().primary, node_id(1));
-    rig.change_node(2, |node| node.offline = true);
-    let (code, text) = rig.refusal(failover());
+fn unusable_nodes_are_not_selected() {
+    let mut fixture = shared();
+    fixture.change_node(3, |node| node.drained = true);
+    fixture.run(failover());
+    assert_eq!(fixture.instance().primary, node_id(1));
+    fixture.change_node(2, |node| node.offline = true);
+    let (code, text) = fixture.refusal(failover());
     assert_eq!(code, FaultCode::InsufficientResources);
     assert_eq!(
         text,
@@ -62,48 +62,48 @@ fn nodes_that_could_not_take_it_are_not_chosen() {
 }
 
 #[test]
-fn it_leaves_a_node_that_is_dead() {
-    let mut rig = shared();
-    rig.nodes.lose_power(node_id(2));
-    rig.change_node(2, |node| node.offline = true);
-    rig.run(failover());
-    assert_eq!(rig.instance().primary, node_id(3));
+fn instance_fails_over_from_a_dead_node() {
+    let mut fixture = shared();
+    fixture.nodes.lose_power(node_id(2));
+    fixture.change_node(2, |node| node.offline = true);
+    fixture.run(failover());
+    assert_eq!(fixture.instance().primary, node_id(3));
 }
 
 #[test]
-fn a_guest_on_any_other_node_keeps_it_from_starting() {
-    let mut rig = shared();
-    let instance = rig.instance().uuid;
-    rig.nodes.places.insert(instance, node_id(1));
-    let (code, text) = rig.refusal(startup());
+fn guest_on_any_other_node_prevents_a_start() {
+    let mut fixture = shared();
+    let instance = fixture.instance().uuid;
+    fixture.nodes.places.insert(instance, node_id(1));
+    let (code, text) = fixture.refusal(startup());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("instance web1 still runs on its former node node1"), "{text}");
 }
 
 // covers: X158
 #[test]
-fn a_program_is_asked_to_relocate() {
-    let mut rig = shared();
+fn external_allocator_gets_a_relocate_request() {
+    let mut fixture = shared();
     let answer = r#"{"success": true, "info": "", "result": ["node1"]}"#;
-    rig.allocator = Fact::Allocator { answer: answer.into() };
+    fixture.allocator = Fact::Allocator { answer: answer.into() };
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let facts = rig.facts(&op.clone().into()).expect("they can be named");
+    let facts = fixture.facts(&op.clone().into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
     let FactQuery::Allocator { request, .. } = query else { panic!("{query:?}") };
     let request: serde_json::Value = serde_json::from_str(request).expect("a document");
     assert_eq!(request["request"]["type"], "relocate");
     assert_eq!(request["request"]["relocate_from"], serde_json::json!(["node2"]));
-    rig.run(op);
-    assert_eq!(rig.instance().primary, node_id(1));
+    fixture.run(op);
+    assert_eq!(fixture.instance().primary, node_id(1));
 }
 
 #[test]
-fn a_program_is_told_that_nodes_are_offline_which_could_not_take_it() {
-    let mut rig = shared();
-    let small = NodeInfo { memory_free: MiB(10), ..rig.info.clone() };
-    rig.infos.insert(node_id(3), small);
+fn external_allocator_sees_unusable_nodes_as_offline() {
+    let mut fixture = shared();
+    let small = NodeInfo { memory_free: MiB(10), ..fixture.info.clone() };
+    fixture.infos.insert(node_id(3), small);
     let op = InstanceFailover { iallocator: Some("ours".into()), ..failover() };
-    let facts = rig.facts(&op.into()).expect("they can be named");
+    let facts = fixture.facts(&op.into()).expect("they can be named");
     let (_, query, _) = facts.answers.last().expect("asked");
     let FactQuery::Allocator { request, .. } = query else { panic!("{query:?}") };
     let request: serde_json::Value = serde_json::from_str(request).expect("a document");
@@ -112,10 +112,10 @@ fn a_program_is_told_that_nodes_are_offline_which_could_not_take_it() {
 }
 
 #[test]
-fn a_reason_that_is_not_about_nodes_is_said_once() {
-    let mut rig = shared();
-    rig.movable = false;
-    let (code, text) = rig.refusal(migrate());
+fn error_that_is_the_same_for_all_nodes_is_reported_once() {
+    let mut fixture = shared();
+    fixture.movable = false;
+    let (code, text) = fixture.refusal(migrate());
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Can't migrate, please use failover: "), "{text}");
 }
@@ -136,10 +136,10 @@ fn an_allocator_is_refused_where_there_is_nothing_to_choose() {
 // covers: L41
 #[test]
 fn all_nodes_are_locked_until_one_is_chosen() {
-    let rig = shared();
+    let fixture = shared();
     for op in [OpCode::from(failover()), migrate().into()] {
-        assert_eq!(rig.locks(op.clone())[1].len(), 6);
-        let plan = rig.check(&op).expect("it can go somewhere");
+        assert_eq!(fixture.locks(op.clone())[1].len(), 6);
+        let plan = fixture.check(&op).expect("it can go somewhere");
         let kept = all_steps(&op, &plan).remove(0).keeps.expect("it gives some up");
         let names: Vec<LockName> = kept.into_iter().map(|(name, _)| name).collect();
         assert!(!names.contains(&LockName::node(node_id(1))), "{names:?}");
@@ -152,20 +152,20 @@ fn all_nodes_are_locked_until_one_is_chosen() {
 #[test]
 fn a_clean_up_finds_the_guest_on_any_node() {
     for node in [1, 2, 3].map(node_id) {
-        let mut rig = shared();
-        let id = rig.instance().uuid;
-        let epoch = rig.instance().run_epoch;
-        if rig.nodes.places.insert(id, node) != Some(node) {
-            rig.nodes.guests.get_mut(&id).expect("it runs").epoch = epoch.next();
+        let mut fixture = shared();
+        let id = fixture.instance().uuid;
+        let epoch = fixture.instance().run_epoch;
+        if fixture.nodes.places.insert(id, node) != Some(node) {
+            fixture.nodes.guests.get_mut(&id).expect("it runs").epoch = epoch.next();
         }
-        rig.run(InstanceMigrate { cleanup: true, ..migrate() });
-        assert_eq!(rig.instance().primary, node);
+        fixture.run(InstanceMigrate { cleanup: true, ..migrate() });
+        assert_eq!(fixture.instance().primary, node);
     }
 }
 
 #[test]
 fn nothing_is_chosen_for_an_unknown_instance() {
-    let rig = shared();
-    let nobody = InstanceName::new("nobody").expect("valid");
-    assert!(open(&InstanceMigrate::new(nobody), &rig.state).is_none());
+    let fixture = shared();
+    let unknown = InstanceName::new("nobody").expect("valid");
+    assert!(open(&InstanceMigrate::new(unknown), &fixture.state).is_none());
 }

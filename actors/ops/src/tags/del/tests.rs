@@ -7,7 +7,7 @@ use crate::samples::{del_tags, with_tags};
 
 // covers: O65
 #[test]
-fn the_lock_is_that_of_the_object() {
+fn locks_the_tagged_object() {
     let locks = with_tags().locks(del_tags());
     assert_eq!(locks, [["cluster/BGL Hold(Shared)", "instance/web1 Hold(Exclusive)"]]);
 }
@@ -15,22 +15,22 @@ fn the_lock_is_that_of_the_object() {
 // covers: O65 S201
 #[test]
 fn tags_are_removed() {
-    let mut rig = with_tags();
-    let before = rig.instance().tags.clone();
-    rig.run(del_tags());
-    let left: Vec<String> =
+    let mut fixture = with_tags();
+    let before = fixture.instance().tags.clone();
+    fixture.run(del_tags());
+    let remaining: Vec<String> =
         before.into_iter().filter(|tag| !del_tags().tags.contains(tag)).collect();
-    assert!(!left.is_empty());
-    assert_eq!(rig.instance().tags, left);
+    assert!(!remaining.is_empty());
+    assert_eq!(fixture.instance().tags, remaining);
 }
 
 // covers: S201
 #[test]
-fn a_tag_that_is_not_there_is_an_error_and_nothing_is_removed() {
-    let rig = with_tags();
+fn missing_tag_is_an_error_and_nothing_is_removed() {
+    let fixture = with_tags();
     let mut tags = del_tags().tags;
     tags.extend(["y".to_owned(), "x".to_owned()]);
-    let refused = rig.refusal(TagsDel { tags, ..del_tags() });
+    let error = fixture.refusal(TagsDel { tags, ..del_tags() });
     let text = "Tag(s) 'x', 'y' not found on instance web1";
-    assert_eq!(refused, (FaultCode::UnknownEntity, text.into()));
+    assert_eq!(error, (FaultCode::UnknownEntity, text.into()));
 }

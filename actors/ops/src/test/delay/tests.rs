@@ -17,10 +17,10 @@ fn refused(op: TestDelay) -> String {
 
 // covers: O66
 #[test]
-fn locks_are_the_nodes_that_wait_unless_none_are_wanted() {
-    let rig = Rig::new();
+fn locks_the_waiting_nodes_unless_no_locks_is_set() {
+    let fixture = Rig::new();
     assert_eq!(
-        rig.locks(delay()),
+        fixture.locks(delay()),
         [[
             "cluster/BGL Hold(Shared)",
             "node/node1 Hold(Exclusive)",
@@ -29,9 +29,9 @@ fn locks_are_the_nodes_that_wait_unless_none_are_wanted() {
         ]]
     );
     let twice = TestDelay { on_nodes: vec![node_name(2); 2], on_master: false, ..delay() };
-    assert_eq!(rig.locks(twice), [["cluster/BGL Hold(Shared)", "node/node2 Hold(Exclusive)"]]);
+    assert_eq!(fixture.locks(twice), [["cluster/BGL Hold(Shared)", "node/node2 Hold(Exclusive)"]]);
     let free = TestDelay { no_locks: true, ..delay() };
-    assert_eq!(rig.locks(free), [["cluster/BGL Hold(Shared)"]]);
+    assert_eq!(fixture.locks(free), [["cluster/BGL Hold(Shared)"]]);
 }
 
 // covers: O66
@@ -41,8 +41,8 @@ fn wrong_arguments_are_refused() {
     assert_eq!(refused(zero), "the duration must be greater than zero");
     let long = TestDelay { duration: Millis(DELAY_MAX.0 + 1).into(), ..delay() };
     assert_eq!(refused(long), "the duration exceeds 86400 seconds");
-    let nobody = TestDelay { on_master: false, on_nodes: Vec::new(), ..delay() };
-    assert_eq!(refused(nobody), "neither the master nor a node is to wait");
+    let nowhere = TestDelay { on_master: false, on_nodes: Vec::new(), ..delay() };
+    assert_eq!(refused(nowhere), "neither the master nor a node is to wait");
     let often = TestDelay { repeat: 334, ..delay() };
     assert_eq!(refused(often), "more than 1000 waits in one opcode");
     let most = TestDelay { repeat: 333, ..delay() };
@@ -51,13 +51,13 @@ fn wrong_arguments_are_refused() {
 
 #[test]
 fn an_unknown_node_is_refused() {
-    let rig = Rig::new();
+    let fixture = Rig::new();
     let op = TestDelay { on_nodes: vec![node_name(8)], ..delay() };
     assert_eq!(
-        rig.refusal(op.clone()),
+        fixture.refusal(op.clone()),
         (FaultCode::UnknownEntity, "Node 'node8' not known".into())
     );
-    assert!(crate::locks(&op.into(), 0, &rig.state).is_err());
+    assert!(crate::locks(&op.into(), 0, &fixture.state).is_err());
 }
 
 // covers: O66
@@ -68,15 +68,15 @@ fn every_round_waits_on_the_master_and_then_on_each_node() {
     assert_eq!(steps.len(), 9);
     let kinds: Vec<bool> = steps.iter().map(|step| matches!(step.act, Act::Wait { .. })).collect();
     assert_eq!(kinds[..3], [true, false, false]);
-    let said: Vec<&str> = steps.iter().filter_map(|step| step.says.as_deref()).collect();
-    let round = |n| format!("Test delay iteration {n}/2");
-    assert_eq!(said, [round(0), round(1), round(2)]);
+    let messages: Vec<&str> = steps.iter().filter_map(|step| step.says.as_deref()).collect();
+    let round = |number| format!("Test delay iteration {number}/2");
+    assert_eq!(messages, [round(0), round(1), round(2)]);
     assert_eq!(steps[0].name, "wait on the master, round 0");
 }
 
 // covers: O66
 #[test]
-fn once_is_not_numbered() {
+fn single_round_logs_no_iteration_number() {
     let op = TestDelay { repeat: 0, ..delay() }.into();
     let steps = all_steps(&op, &Rig::new().check(&op).expect("not refused"));
     assert_eq!(steps.len(), 3);
@@ -89,18 +89,18 @@ fn once_is_not_numbered() {
 
 /// A cluster with a master, and an interruptible delay.
 fn interruptible() -> (Rig, OpCode) {
-    let mut rig = Rig::new();
-    rig.state.master = Some(node_id(1));
-    (rig, TestDelay { interruptible: true, ..delay() }.into())
+    let mut fixture = Rig::new();
+    fixture.state.master = Some(node_id(1));
+    (fixture, TestDelay { interruptible: true, ..delay() }.into())
 }
 
 // covers: C33 O66 Q38
 #[test]
-fn one_that_can_be_cut_short_waits_on_the_master_at_a_socket_that_is_said_once() {
-    let (rig, op) = interruptible();
-    let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
-    let at: Vec<Option<&str>> = steps.iter().map(|step| step.waits_at.as_deref()).collect();
-    assert_eq!(at, [Some("/tmp/delay/sock"), None, None]);
+fn interruptible_delay_waits_on_the_master_and_announces_its_socket_once() {
+    let (fixture, op) = interruptible();
+    let steps = all_steps(&op, &fixture.check(&op).expect("not refused"));
+    let sockets: Vec<Option<&str>> = steps.iter().map(|step| step.waits_at.as_deref()).collect();
+    assert_eq!(sockets, [Some("/tmp/delay/sock"), None, None]);
     let keeps: Vec<bool> = steps
         .iter()
         .map(|step| match &step.act {
@@ -116,9 +116,9 @@ fn one_that_can_be_cut_short_waits_on_the_master_at_a_socket_that_is_said_once()
 
 // covers: C33
 #[test]
-fn nothing_follows_a_wait_that_was_cut_short() {
-    let (rig, op) = interruptible();
-    let plan = rig.check(&op).expect("not refused");
+fn interrupted_wait_is_the_last_step() {
+    let (fixture, op) = interruptible();
+    let plan = fixture.check(&op).expect("not refused");
     let (mut steps, answer) = journal(&op, &plan);
     steps.truncate(2);
     let Some(StepResult::Done(outcome)) = &mut steps[1].result else { panic!("it is done") };
@@ -132,10 +132,10 @@ fn nothing_follows_a_wait_that_was_cut_short() {
 
 // covers: C33
 #[test]
-fn a_master_that_makes_no_socket_says_why() {
-    let (mut rig, op) = interruptible();
-    rig.instead = Some(gantry_model::rpc::facts::Fact::No { reason: "no space left".into() });
-    let fault: Fault = rig.check(&op).expect_err("there is no socket");
+fn failure_to_create_the_socket_is_reported() {
+    let (mut fixture, op) = interruptible();
+    fixture.instead = Some(gantry_model::rpc::facts::Fact::No { reason: "no space left".into() });
+    let fault: Fault = fixture.check(&op).expect_err("there is no socket");
     assert_eq!(fault.code, FaultCode::EnvironmentError);
     assert_eq!(fault.message, "node node1: no space left");
 }

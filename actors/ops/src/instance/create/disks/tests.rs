@@ -20,15 +20,15 @@ fn refused_arguments(op: InstanceCreate) -> String {
 
 // covers: D2 D35 D50 S27
 #[test]
-fn volumes_are_in_the_group_of_the_cluster_or_in_their_own() {
-    let mut rig = with_volumes();
-    rig.change_cluster(|cluster| {
+fn volumes_use_the_default_volume_group_unless_they_name_one() {
+    let mut fixture = with_volumes();
+    fixture.change_cluster(|cluster| {
         cluster.settings.diskparams.plain.stripes = Some(2);
     });
     let mut op = plain();
     op.disks[1].vg = Some("vg1".into());
-    rig.run(op);
-    let disks = &rig.instance().disks;
+    fixture.run(op);
+    let disks = &fixture.instance().disks;
     for (disk, expected) in disks.iter().zip(["vg0", "vg1"]) {
         let name = format!("{}.disk{}", disk.uuid, disk.index);
         let location =
@@ -38,62 +38,62 @@ fn volumes_are_in_the_group_of_the_cluster_or_in_their_own() {
 }
 
 #[test]
-fn a_cluster_without_a_group_says_so() {
-    let mut rig = with_volumes();
-    rig.change_cluster(|cluster| cluster.settings.vg_name = None);
+fn plain_disks_are_refused_without_a_volume_group() {
+    let mut fixture = with_volumes();
+    fixture.change_cluster(|cluster| cluster.settings.vg_name = None);
     for op in [plain(), adopt()] {
         let text = "the cluster has no volume group for template plain".to_owned();
-        assert_eq!(rig.refusal(op), (FaultCode::WrongState, text));
+        assert_eq!(fixture.refusal(op), (FaultCode::WrongState, text));
     }
 }
 
 // covers: S78
 #[test]
 fn adopted_volumes_keep_their_size_and_are_neither_wiped_nor_lost() {
-    let mut rig = with_volumes();
-    rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
-    let before = rig.nodes.volumes.clone();
+    let mut fixture = with_volumes();
+    fixture.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
+    let before = fixture.nodes.volumes.clone();
     let names = ["adopt disk 0", "adopt disk 1", "add instance web1"];
-    assert_eq!(rig.step_names(adopt())[..3], names);
+    assert_eq!(fixture.step_names(adopt())[..3], names);
     let op = adopt().into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     let first = crate::rig::all_steps(&op, &plan).swap_remove(0);
-    rig.act(&first.act).expect("adopted");
-    assert!(rig.nodes.volumes.len() < before.len());
-    rig.act(first.undo.as_ref().expect("can be taken back")).expect("released");
-    assert_eq!(rig.nodes.volumes, before);
-    rig.run(adopt());
-    let sizes: Vec<MiB> = rig.instance().disks.iter().map(|disk| disk.size).collect();
-    assert_eq!((sizes, rig.nodes.volumes.len()), (vec![MiB(1024), MiB(512)], 0));
+    fixture.act(&first.act).expect("adopted");
+    assert!(fixture.nodes.volumes.len() < before.len());
+    fixture.act(first.undo.as_ref().expect("can be rolled back")).expect("released");
+    assert_eq!(fixture.nodes.volumes, before);
+    fixture.run(adopt());
+    let sizes: Vec<MiB> = fixture.instance().disks.iter().map(|disk| disk.size).collect();
+    assert_eq!((sizes, fixture.nodes.volumes.len()), (vec![MiB(1024), MiB(512)], 0));
 }
 
 // covers: S78
 #[test]
-fn a_volume_that_somebody_uses_is_not_adopted() {
-    let mut rig = with_volumes();
-    rig.in_use = true;
+fn a_volume_that_is_in_use_or_missing_is_not_adopted() {
+    let mut fixture = with_volumes();
+    fixture.in_use = true;
     let text = "volume vg0/old on node node2 is in use; unmount it or stop what uses it".to_owned();
-    assert_eq!(rig.refusal(adopt()), (FaultCode::WrongState, text));
-    rig.in_use = false;
+    assert_eq!(fixture.refusal(adopt()), (FaultCode::WrongState, text));
+    fixture.in_use = false;
     let mut missing = adopt();
     missing.disks[1].adopt = Some("oldest".into());
     let text = "there is no volume vg0/oldest on node node2".to_owned();
-    assert_eq!(rig.refusal(missing), (FaultCode::WrongInput, text));
-    rig.run(plain());
-    let [disk, _] = &rig.instance().disks[..] else { panic!("two disks") };
+    assert_eq!(fixture.refusal(missing), (FaultCode::WrongInput, text));
+    fixture.run(plain());
+    let [disk, _] = &fixture.instance().disks[..] else { panic!("two disks") };
     let DiskLocation::Plain { name, .. } = disk.location.clone() else { panic!("{disk:?}") };
     let mut op = InstanceCreate { instance_name: "web2".parse().expect("valid"), ..adopt() };
     op.disks.truncate(1);
     op.disks[0].adopt = Some(name);
-    let (code, text) = rig.refusal(op);
+    let (code, text) = fixture.refusal(op);
     assert_eq!(code, FaultCode::AlreadyExists);
     assert!(text.ends_with("is a disk of instance web1"), "{text}");
 }
 
 // covers: S78
 #[test]
-fn what_disks_ask_for_must_suit_their_template() {
-    let with = |change: fn(&mut InstanceCreate)| {
+fn disk_options_must_suit_the_template() {
+    let error_with = |change: fn(&mut InstanceCreate)| {
         let mut op = adopt();
         change(&mut op);
         refused_arguments(op)
@@ -105,25 +105,26 @@ fn what_disks_ask_for_must_suit_their_template() {
     let old = DiskRequest { adopt: Some("old".into()), ..DiskRequest::default() };
     let text = "disk 0: template file cannot adopt an existing disk";
     assert_eq!(refused_arguments(file(old)), text);
-    let some = with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
+    let some =
+        error_with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
     assert_eq!(some, "either all disks are adopted or none");
-    let same = with(|op| op.disks[1].adopt = Some("old".into()));
+    let same = error_with(|op| op.disks[1].adopt = Some("old".into()));
     assert_eq!(same, "a volume can only be adopted as one disk");
-    let anywhere = with(|op| op.pnode = None);
+    let anywhere = error_with(|op| op.pnode = None);
     assert_eq!(anywhere, "name the node that has the volumes to adopt");
-    let name = with(|op| op.disks[0].adopt = Some("a b".into()));
+    let name = error_with(|op| op.disks[0].adopt = Some("a b".into()));
     assert!(name.starts_with("disk 0: \"a b\" is not a valid LVM name"), "{name}");
-    let image = with(|op| drop(op.osparams.insert("os-image".into(), "/a".into())));
+    let image = error_with(|op| drop(op.osparams.insert("os-image".into(), "/a".into())));
     assert_eq!(image, "os-image would overwrite the disks that are adopted");
 }
 
 // covers: D59
 #[test]
 fn disks_that_read_as_zeros_are_not_wiped() {
-    let mut rig = Rig::new();
-    rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
+    let mut fixture = Rig::new();
+    fixture.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let op = create().into();
-    let plan = rig.check(&op).expect("not refused");
+    let plan = fixture.check(&op).expect("not refused");
     let mut journal = Vec::new();
     let mut wiped = Vec::new();
     while let crate::Next::Step(step) =
@@ -148,5 +149,5 @@ fn disks_that_read_as_zeros_are_not_wiped() {
     wiped.dedup();
     assert_eq!(wiped, [1]);
     assert_eq!(crate::replay(&op, &plan, &journal), Ok(()));
-    assert!(rig.nodes.disks.keys().all(|(node, _)| *node == node_id(2)));
+    assert!(fixture.nodes.disks.keys().all(|(node, _)| *node == node_id(2)));
 }

@@ -24,24 +24,24 @@ fn addressed() -> NicRequest {
 
 // covers: C221
 #[test]
-fn addresses_are_made_up_with_the_clusters_prefix() {
-    let mut rig = Rig::new();
-    rig.run(with(vec![NicRequest::default(); 3]));
-    let macs: BTreeSet<&str> = rig.instance().nics.iter().map(|nic| nic.mac.as_str()).collect();
+fn generated_macs_use_the_cluster_prefix() {
+    let mut fixture = Rig::new();
+    fixture.run(with(vec![NicRequest::default(); 3]));
+    let macs: BTreeSet<&str> = fixture.instance().nics.iter().map(|nic| nic.mac.as_str()).collect();
     assert_eq!(macs.len(), 3);
     assert!(macs.iter().all(|mac| mac.starts_with("aa:00:00:") && parse_mac(mac).is_ok()));
 }
 
 // covers: C221
 #[test]
-fn an_address_that_somebody_has_is_refused() {
-    let mut rig = Rig::new();
+fn duplicate_and_multicast_macs_are_rejected() {
+    let mut fixture = Rig::new();
     let mac = |text: &str| NicRequest { mac: Some(text.into()), ..NicRequest::default() };
-    rig.run(with(vec![mac("AA:00:00:00:00:07")]));
-    assert_eq!(rig.instance().nics[0].mac, "aa:00:00:00:00:07");
+    fixture.run(with(vec![mac("AA:00:00:00:00:07")]));
+    assert_eq!(fixture.instance().nics[0].mac, "aa:00:00:00:00:07");
     let taken = "MAC address aa:00:00:00:00:07 already in use in cluster";
     assert_eq!(
-        rig.refusal(second(vec![mac("aa:00:00:00:00:07")])),
+        fixture.refusal(second(vec![mac("aa:00:00:00:00:07")])),
         (FaultCode::ResourceNotUnique, format!("interface 0: {taken}"))
     );
     let twice = Rig::new().refusal(with(vec![mac("aa:00:00:00:00:08"), mac("aa:00:00:00:00:08")]));
@@ -53,21 +53,21 @@ fn an_address_that_somebody_has_is_refused() {
 
 // covers: C60 C221
 #[test]
-fn an_address_on_the_same_link_is_refused_unless_it_is_not_to_be_checked() {
-    let mut rig = Rig::new();
-    rig.run(with(vec![addressed()]));
-    let (code, text) = rig.refusal(second(vec![addressed()]));
+fn duplicate_ip_on_a_link_is_rejected_unless_conflict_check_is_off() {
+    let mut fixture = Rig::new();
+    fixture.run(with(vec![addressed()]));
+    let (code, text) = fixture.refusal(second(vec![addressed()]));
     assert_eq!(code, FaultCode::ResourceNotUnique);
     assert!(text.contains("instance web1 already has address 192.0.2.7"), "{text}");
     let elsewhere = NicRequest { link: Some("br7".into()), ..addressed() };
-    assert!(rig.check(&second(vec![elsewhere]).into()).is_ok());
+    assert!(fixture.check(&second(vec![elsewhere]).into()).is_ok());
     let unchecked = InstanceCreate { conflicts_check: false, ..second(vec![addressed()]) };
-    assert!(rig.check(&unchecked.into()).is_ok());
+    assert!(fixture.check(&unchecked.into()).is_ok());
 }
 
 // covers: P17
 #[test]
-fn what_connects_it_must_fit_together() {
+fn routed_nic_needs_an_ip_and_nic_count_is_limited() {
     let request = NicRequest { mode: Some(OrDefault::Own(NicMode::Routed)), ..Default::default() };
     let (code, text) = Rig::new().refusal(with(vec![request]));
     assert_eq!(code, FaultCode::WrongInput);
@@ -79,7 +79,7 @@ fn what_connects_it_must_fit_together() {
 
 // covers: H168 D53
 #[test]
-fn a_guest_of_kvm_has_a_port_that_nobody_else_has() {
+fn kvm_guest_gets_a_unique_network_port() {
     let facts = Facts::default();
     let mut state = ClusterState::default();
     let kvm = HvParams::from(KvmParams::default());
@@ -99,11 +99,11 @@ fn a_guest_of_kvm_has_a_port_that_nobody_else_has() {
 }
 
 #[test]
-fn a_removed_instance_gives_its_addresses_back() {
-    let mut rig = Rig::new();
+fn removing_an_instance_frees_its_macs() {
+    let mut fixture = Rig::new();
     let mac = NicRequest { mac: Some("aa:00:00:00:00:07".into()), ..NicRequest::default() };
-    rig.run(with(vec![mac.clone()]));
-    assert_eq!(rig.instance().name, web1());
-    rig.run(crate::samples::remove());
-    assert!(rig.check(&second(vec![mac]).into()).is_ok());
+    fixture.run(with(vec![mac.clone()]));
+    assert_eq!(fixture.instance().name, web1());
+    fixture.run(crate::samples::remove());
+    assert!(fixture.check(&second(vec![mac]).into()).is_ok());
 }

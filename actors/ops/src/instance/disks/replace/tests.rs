@@ -41,34 +41,34 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
 // covers: S101 S104 D91
 #[test]
 fn auto_replaces_the_side_that_has_failed_and_never_the_last_good_one() {
-    let mut rig = with_drbd();
-    assert_eq!(rig.step_names(mode("replace_auto")), ["end"]);
-    rig.troubles.insert(node_id(3), ReplicaTrouble::StorageFailed);
+    let mut fixture = with_drbd();
+    assert_eq!(fixture.step_names(mode("replace_auto")), ["end"]);
+    fixture.troubles.insert(node_id(3), ReplicaTrouble::StorageFailed);
     let first = [
         "check the primary replica of disk 0",
         "give new storage to the secondary replica of disk 0",
     ];
-    assert_eq!(rig.step_names(mode("replace_auto"))[..2], first);
-    assert!(rig.refusal(mode("replace_on_primary")).1.contains("nothing to copy"));
-    rig.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
-    assert_eq!(rig.refusal(mode("replace_auto")).0, FaultCode::WrongState);
+    assert_eq!(fixture.step_names(mode("replace_auto"))[..2], first);
+    assert!(fixture.refusal(mode("replace_on_primary")).1.contains("nothing to copy"));
+    fixture.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
+    assert_eq!(fixture.refusal(mode("replace_auto")).0, FaultCode::WrongState);
 }
 
 // covers: S102 D53 D55 D56 D90
 #[test]
 fn a_new_secondary_node_comes_with_a_new_port_and_secret_but_the_same_device() {
-    let mut rig = with_drbd();
-    let link = |rig: &Rig| rig.instance().disks[0].location.link().cloned().expect("DRBD");
-    let old = link(&rig);
-    rig.run(to_node1(json!({})));
-    let new = link(&rig);
+    let mut fixture = with_drbd();
+    let link = |fixture: &Rig| fixture.instance().disks[0].location.link().cloned().expect("DRBD");
+    let old = link(&fixture);
+    fixture.run(to_node1(json!({})));
+    let new = link(&fixture);
     assert_eq!(
         (new.minor, &new.addresses),
         (old.minor, &["192.0.2.2", "192.0.2.1"].map(String::from))
     );
     assert!(new.port != old.port && new.salt != old.salt);
-    rig.run(crate::samples::remove());
-    assert!(rig.state.network_ports.is_empty());
+    fixture.run(crate::samples::remove());
+    assert!(fixture.state.network_ports.is_empty());
 }
 
 // covers: L44
@@ -84,22 +84,22 @@ fn the_old_replica_stays_until_the_copy_is_complete_unless_it_is_released_early(
 
 // covers: S103 D92
 #[test]
-fn a_dead_secondary_node_is_replaced_without_being_asked() {
-    let mut rig = with_drbd();
-    rig.silent.insert(node_id(3));
-    rig.change_node(3, |node| node.offline = true);
+fn dead_secondary_node_is_replaced_without_contacting_it() {
+    let mut fixture = with_drbd();
+    fixture.silent.insert(node_id(3));
+    fixture.change_node(3, |node| node.offline = true);
     let op = mode("replace_new_secondary");
-    let steps = all_steps(&op, &rig.check(&op).expect("planned"));
+    let steps = all_steps(&op, &fixture.check(&op).expect("planned"));
     assert!(steps.iter().all(|step| !step.name.contains("old replica")), "{steps:?}");
-    rig.run(op);
-    assert_eq!(rig.instance().secondary, Some(node_id(1)));
+    fixture.run(op);
+    assert_eq!(fixture.instance().secondary, Some(node_id(1)));
 }
 
 #[test]
-fn a_disk_that_works_is_compared_before_it_is_discarded_beside_one_that_has_failed() {
-    let rig = crate::samples::with_mirrored();
+fn intact_disk_is_synced_before_replacement_even_if_another_has_failed() {
+    let fixture = crate::samples::with_mirrored();
     let renew = ReplicaChange::DropOld;
-    let steps = super::renewal_steps(rig.instance(), (node_id(2), &[0, 1], &[0]), &renew, &[]);
+    let steps = super::renewal_steps(fixture.instance(), node_id(2), &[0, 1], &[0], &renew, &[]);
     let before: Vec<&str> = steps.iter().take(6).map(|step| step.name.as_str()).collect();
     assert_eq!(
         before[2..],
@@ -114,17 +114,17 @@ fn a_disk_that_works_is_compared_before_it_is_discarded_beside_one_that_has_fail
 
 #[test]
 fn a_secondary_node_that_died_during_a_growth_is_replaced_and_the_growth_stays_open() {
-    let mut rig = with_drbd();
+    let mut fixture = with_drbd();
     let fields = json!({ "instance_name": "web1", "disk": 0, "amount": 1024 });
     let grow = crate::samples::model::op("INSTANCE_GROW_DISK", fields);
-    let steps = all_steps(&grow, &rig.check(&grow).expect("planned"));
-    rig.act(&steps[0].act).expect("recorded");
-    rig.silent.insert(node_id(3));
-    rig.change_node(3, |node| node.offline = true);
-    rig.run(to_node1(json!({})));
-    let disk = &rig.instance().disks[0];
+    let steps = all_steps(&grow, &fixture.check(&grow).expect("planned"));
+    fixture.act(&steps[0].act).expect("recorded");
+    fixture.silent.insert(node_id(3));
+    fixture.change_node(3, |node| node.offline = true);
+    fixture.run(to_node1(json!({})));
+    let disk = &fixture.instance().disks[0];
     assert_eq!((disk.size.0, disk.growth.is_some()), (2048, true));
-    assert_eq!(rig.nodes.sizes[&(node_id(1), disk.uuid)].0, 1024);
+    assert_eq!(fixture.nodes.sizes[&(node_id(1), disk.uuid)].0, 1024);
 }
 
 #[test]
@@ -138,8 +138,8 @@ fn only_mirrored_disks_move_and_only_to_a_third_node() {
 
 #[test]
 fn a_lost_primary_replica_is_not_rebuilt_from_one_that_was_not_running() {
-    let mut rig = with_drbd();
-    rig.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
-    rig.nodes.disks.values_mut().for_each(|role| *role = None);
-    assert!(rig.refusal(mode("replace_auto")).1.contains("may have missed writes"));
+    let mut fixture = with_drbd();
+    fixture.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
+    fixture.nodes.disks.values_mut().for_each(|role| *role = None);
+    assert!(fixture.refusal(mode("replace_auto")).1.contains("may have missed writes"));
 }

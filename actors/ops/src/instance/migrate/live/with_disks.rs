@@ -50,14 +50,15 @@ pub(crate) fn queries(
 
 /// Plans a live move. `new` is the instance on the target node, with the copies of its disks.
 pub(crate) fn check(
-    (state, facts): (&ClusterState, &Facts),
+    state: &ClusterState,
+    facts: &Facts,
     Copies { old, new }: Copies<'_>,
     target: &Node,
     ignore_ipolicy: bool,
 ) -> Result<Migration, Fault> {
-    if let Some(why) = cannot_move(state, old, facts)? {
+    if let Some(reason) = cannot_move(state, old, facts)? {
         return Err(wrong_state(format!(
-            "Can't move it live, please move it without --live: {why}"
+            "Can't move it live, please move it without --live: {reason}"
         )));
     }
     let mode = Some(MigrationMode::Live);
@@ -65,8 +66,8 @@ pub(crate) fn check(
     let mut plan = super::check(&op, state, facts, old, target)?;
     plan.spec.disks = new.volumes(target.uuid);
     for (from, to) in old.disks.iter().zip(&new.disks) {
-        let place = plan.spec.places.remove(&from.uuid.0);
-        plan.spec.places.extend(place.map(|place| (to.uuid.0, place)));
+        let slot = plan.spec.places.remove(&from.uuid.0);
+        plan.spec.places.extend(slot.map(|slot| (to.uuid.0, slot)));
     }
     Ok(plan)
 }
@@ -76,7 +77,7 @@ pub(crate) fn check(
 pub(crate) fn steps(
     plan: &Migration,
     new: &Instance,
-    give: Step,
+    assign: Step,
     done: &[StepRecord],
 ) -> Vec<Step> {
     let Migration { instance, source, target, spec, .. } = plan;
@@ -84,21 +85,24 @@ pub(crate) fn steps(
     let mut script = Script::saying(plan.notes.clone());
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     prepare(plan, &mut script);
-    let to = Receiver { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
-    script.add_all(copies.run(Some(&to), done).into_iter().filter(|_| is_needed(instance)));
+    let receiver =
+        Receiver { node: target.uuid, address: target.address.clone(), epoch: spec.epoch };
+    script.add_all(copies.run(Some(&receiver), done).into_iter().filter(|_| is_needed(instance)));
     send_memory(plan, &mut script, done);
     if is_needed(instance) {
         script.add(Step::new("check that the guest has arrived", copies.call(CopyStage::Arrive)));
     }
-    script.add(give);
+    script.add(assign);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
-    let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
-    let has_failed = done.iter().any(|it| it.step.act == arrives && it.has_failed());
-    script.add(Step::new(name, arrives.clone()).may_fail());
+    let resume_action = Act::call(target.uuid, resume(instance, spec.epoch));
+    let has_failed =
+        done.iter().any(|record| record.step.act == resume_action && record.has_failed());
+    script.add(Step::new(name, resume_action.clone()).may_fail());
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
     if has_failed {
         // A second failure ends the job here, so the original disks are kept.
-        let originals: Vec<_> = instance.disks.iter().map(|it| it.location.to_string()).collect();
+        let originals: Vec<_> =
+            instance.disks.iter().map(|disk| disk.location.to_string()).collect();
         script.say(format!(
             " - WARNING: The instance is on node {} now, with all its data. If its guest does not \
              continue, start it there, and remove the originals from node {}: {}",
@@ -106,7 +110,7 @@ pub(crate) fn steps(
             source.name,
             originals.join(", ")
         ));
-        script.add(Step::new("resume the instance again", arrives));
+        script.add(Step::new("resume the instance again", resume_action));
     }
     script.steps
 }
