@@ -1,7 +1,7 @@
-//! Clusters for tests, made up from a seed.
+//! Random clusters for tests, generated from a seed.
 //!
-//! They have what makes placement hard: nodes of different sizes, some offline, failure domains,
-//! exclusion tags, instances without a copy, with planned ones among them.
+//! They contain what makes placement hard: nodes of different sizes, offline nodes, failure
+//! domains, exclusion tags, non-redundant instances and forthcoming instances.
 
 use std::fmt::Write as _;
 
@@ -37,7 +37,7 @@ pub(crate) fn made(seed: u64) -> Made {
             is_offline: at > 2 && dice.u32(0..6) == 0,
         })
         .collect();
-    // What makes more differ than in most clusters.
+    // These features are rare in real clusters, and they exercise more lanes of the score.
     let has_planned = dice.u32(0..4) == 0;
     let has_own_spindles = dice.u32(0..6) == 0;
     let mut instances = String::new();
@@ -94,7 +94,7 @@ pub(crate) fn made(seed: u64) -> Made {
     Made { nodes: cluster.nodes().collect(), layout, cluster }
 }
 
-/// An instance and a way for it to move; whether it can is another question.
+/// Picks a random instance and a random move for it. The move may be infeasible.
 pub(crate) fn any_move(dice: &mut Rng, made: &Made) -> Option<(InstanceIdx, Move)> {
     let instance = dice.choice(made.cluster.instances())?;
     let mut node = || dice.choice(made.nodes.iter().copied());

@@ -1,8 +1,9 @@
-//! Why an instance cannot be on a node.
+//! The reasons why an instance does not fit on a node.
 
 use std::fmt;
 
-/// The first rule that is against it. Names and order are Ganeti's; its scripts count them.
+/// The first check that failed. The names and their order are Ganeti's, because scripts parse the
+/// counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailMode {
     /// Too little memory.
@@ -13,20 +14,20 @@ pub enum FailMode {
     Cpu,
     /// If a node failed, its instances would not fit elsewhere.
     N1,
-    /// An instance there has the same exclusion tag.
+    /// An instance on the node has the same exclusion tag.
     Tags,
     /// Guests cannot migrate between the two nodes.
     Mig,
     /// Too many or too few disks.
     DiskCount,
-    /// Too few spindles, or no word of how many are needed.
+    /// Too few spindles, or the instance's spindle count is unknown.
     Spindles,
-    /// A request that makes no sense.
+    /// The request is invalid.
     Internal,
 }
 
 impl FailMode {
-    /// All of them.
+    /// Every reason, in Ganeti's order.
     pub const ALL: [Self; 9] = [
         Self::Mem,
         Self::Disk,

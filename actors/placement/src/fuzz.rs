@@ -1,4 +1,4 @@
-//! Any input is a cluster that can be computed with, or refused.
+//! Fuzz tests: every input is either rejected or can be processed without a panic.
 
 use crate::allocate::AllocateOptions;
 use crate::balance::{BalanceOptions, Steepest};
@@ -8,10 +8,10 @@ use crate::index::GroupIdx;
 use crate::text::{SameNames, read, write};
 use crate::{rapi, redundancy, request, utilisation};
 
-/// Larger ones show nothing new and take long.
+/// Larger clusters take longer and exercise no other code.
 const INSTANCES_MAX: usize = 64;
 
-/// Computes with whatever was read. What comes out says nothing; that something does, counts.
+/// Runs the algorithms on a cluster. The results are ignored; they only have to return.
 fn compute(description: Description) {
     if description.instances.len() > INSTANCES_MAX || description.nodes.len() > INSTANCES_MAX {
         return;
@@ -57,7 +57,7 @@ fn any_document_is_a_request_that_can_be_answered_or_refused() {
     });
 }
 
-/// The four documents stand on a line each.
+/// The input has one document per line.
 #[test]
 fn any_documents_of_a_remote_api_are_a_cluster_or_refused() {
     bolero::check!().for_each(|bytes: &[u8]| {

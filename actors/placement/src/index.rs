@@ -1,4 +1,4 @@
-//! Positions in the lists of a [`Description`](crate::description::Description), typed.
+//! Typed indices into the lists of a [`Description`](crate::description::Description).
 
 macro_rules! index {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
@@ -7,13 +7,13 @@ macro_rules! index {
         pub struct $name(pub u32);
 
         impl $name {
-            /// As a position in a list.
+            /// The index as a `usize`.
             #[must_use]
             pub fn at(self) -> usize {
                 self.0 as usize
             }
 
-            /// The position of the `at`-th element. Readers let no longer lists in than fit.
+            /// Wraps a list index. The parsers limit list lengths, so the value fits in a `u32`.
             #[must_use]
             pub fn of(at: usize) -> Self {
                 Self(u32::try_from(at).unwrap_or(u32::MAX))
@@ -23,10 +23,10 @@ macro_rules! index {
 }
 
 index! {
-    /// A group.
+    /// The index of a node group.
     GroupIdx
-    /// A node.
+    /// The index of a node.
     NodeIdx
-    /// An instance.
+    /// The index of an instance.
     InstanceIdx
 }

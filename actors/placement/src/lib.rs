@@ -1,16 +1,16 @@
-//! Where instances belong: balancing, allocation, capacity and maintenance of a cluster.
+//! Instance placement: balancing, allocation, capacity planning and rolling reboots.
 //!
-//! Every source gives a [`description::Description`]: a file ([`text`]), a remote API ([`rapi`]),
-//! the request of an iallocator ([`request`]), or nothing but sizes ([`simulated`]). It becomes a
-//! [`cluster::Cluster`], which does not change, and a [`cluster::Layout`], which says where
-//! instances are. All else tries changes of layouts: [`balance`] and [`plan`] for a lower
-//! [`score`], [`allocate`] and [`fill`] for new instances, [`evacuate`], [`reboot`] and [`squeeze`]
-//! for nodes that are to be empty.
+//! Every data source produces a [`description::Description`]: a file ([`text`]), the remote API
+//! ([`rapi`]), an iallocator request ([`request`]), or a simulation (`--simulate`). From it come an
+//! immutable [`cluster::Cluster`] and a [`cluster::Layout`], which holds the placement of the
+//! instances. The other modules search for changes to a layout: [`balance`] and [`plan`] lower the
+//! [`score`], [`allocate`] and [`fill`] add instances, and [`evacuate`], [`reboot`] and [`squeeze`]
+//! empty nodes.
 //!
 //! ```
-//! use gantry_placement::cluster::{Cluster, Layout, Preparation, Rules};
-//! use gantry_placement::plan::{PlanOptions, Unwatched, plan};
-//! use gantry_placement::text::{SameNames, read};
+//! use gantry_placement::cluster::{Cluster, Layout, N1Rules, PrepareOptions};
+//! use gantry_placement::plan::{NoObserver, PlanOptions, plan};
+//! use gantry_placement::text::{DuplicateNames, read};
 //!
 //! let file = "\
 //! default|g1|preferred||
@@ -22,31 +22,33 @@
 //! web2|1024|1000|1|running|Y|node1|node2|drbd|
 //!
 //! ";
-//! let cluster = Cluster::new(read(file, SameNames::Refused)?, &Preparation::default())?;
-//! let layout = Layout::reported(&cluster, Rules::default());
+//! let cluster = Cluster::new(read(file, DuplicateNames::Reject)?, &PrepareOptions::default())?;
+//! let layout = Layout::from_description(&cluster, N1Rules::default());
 //! let nodes: Vec<_> = cluster.nodes().collect();
-//! let plan = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &Unwatched);
+//! let plan = plan(&cluster, &layout, &nodes, &PlanOptions::default(), &NoObserver);
 //! assert_eq!(plan.steps.len(), 1);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What differs from Ganeti's tools
+//! # Differences from Ganeti's htools
 //!
-//! The same is computed as by Ganeti 3.1, its mistakes included where results are read by scripts:
-//! `hcheck` counts offline nodes as instances with an offline secondary, and says after rebalancing
-//! what it said before of the need for it. Ganeti 3.0 judges the start in another way
-//! ([`cluster::Rules`]). These are not copied:
+//! The results are those of Ganeti 3.1, including bugs whose output scripts may depend on: `hcheck`
+//! counts offline nodes as instances with an offline secondary, and after rebalancing it repeats
+//! its earlier verdict on whether rebalancing is needed. Ganeti 3.0 evaluates N+1 differently in
+//! the initial layout ([`cluster::Rules`]). Gantry differs in these points:
 //!
-//! - `hroller` takes instances on shared storage for ones that only their own node can run.
-//! - `hspace` gives up when some instances are only planned (`internal inconsistency`), and with
-//!   `-l` counts tiers wrongly; here both work.
-//! - `hspace` says nothing of a cluster without nodes that are online; here it fails, with the
-//!   reason.
-//! - Of a cluster without nodes `hcheck` prints values behind the wrong names, and `hinfo` no
-//!   metrics.
-//! - Two nodes or instances with the same name are refused, except by `hinfo` and `hroller`.
-//! - `hbal` lets planned instances come beside others with their exclusion tag; [`plan`] does not.
-//! - With `-v -v` the policy is not printed as the program has it in memory.
+//! - Ganeti's `hroller` treats instances on shared storage as if only their own node could run
+//!   them.
+//! - Ganeti's `hspace` fails on forthcoming instances (`internal inconsistency`) and miscounts
+//!   tiers with `-l`. Both work here.
+//! - Ganeti's `hspace` prints nothing for a cluster without online nodes. Here it fails and gives
+//!   the reason.
+//! - For a cluster without nodes, Ganeti's `hcheck` prints values under the wrong names, and its
+//!   `hinfo` prints no metrics.
+//! - Gantry rejects duplicate node or instance names, except in `hinfo` and `hroller`.
+//! - Ganeti's `hbal` may move a forthcoming instance next to one with the same exclusion tag.
+//!   [`plan`] does not.
+//! - With `-v -v`, Gantry does not dump the in-memory representation of the policy.
 
 #![warn(missing_docs)]
 

@@ -1,12 +1,12 @@
-//! The largest clusters that are taken in.
+//! Limits on the size of the input.
 
-/// Largest size or count. Sums over all instances of a cluster must fit into 64 bits: with this,
-/// four million of the largest still do. As memory it is 1 EiB; nothing real is refused.
+/// The largest size or count. Sums over all instances must fit in 64 bits, which holds for four
+/// million values of this size. As memory it is 1 EiB, so no real value is rejected.
 pub const SIZE_MAX: i64 = 1 << 40;
 
-/// Most nodes. Ten times the largest cluster that is aimed at; what is prepared for each takes
-/// about a kilobyte.
+/// The maximum number of nodes: ten times the largest supported cluster. Each node takes about a
+/// kilobyte of memory.
 pub const NODES_MAX: usize = 100_000;
 
-/// Most instances. Twenty times what the largest cluster that is aimed at has.
+/// The maximum number of instances: twenty times that of the largest supported cluster.
 pub const INSTANCES_MAX: usize = 4_000_000;

@@ -1,4 +1,4 @@
-//! What the monitoring daemons of nodes measure of processors (`--mond`).
+//! CPU loads from the nodes' monitoring daemons (`--mond`).
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use serde_json::Value;
 
 use crate::description::Description;
 
-/// Who measures.
+/// A data collector of the monitoring daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Collector {
-    /// The load of whole nodes. Each virtual processor is taken to have the same share of it.
+    /// The load of each node. It is divided equally among the node's vCPUs.
     Nodes,
-    /// The load of each instance, as Xen tells it.
+    /// The load of each instance, as reported by Xen.
     XenInstances,
 }
 
-/// One report.
+/// The report of one collector on one node.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Report {
     name: String,
@@ -29,25 +29,26 @@ struct NodeReports {
     reports: Vec<Report>,
 }
 
-/// Load of processors, in processors.
+/// Measured CPU loads, in units of fully used CPUs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum CpuLoads {
     /// Nothing was measured.
     #[default]
     Unknown,
-    /// Of each node, in their order.
+    /// The load of each node, in node order.
     Nodes(Vec<f64>),
-    /// Of instances, by their names.
+    /// The load of each instance, by name.
     Instances(BTreeMap<String, f64>),
 }
 
-/// Why the reports cannot be used, in the words of Ganeti's tools, which continue without them.
+/// Why the reports cannot be used. The messages are those of Ganeti's htools, which then continue
+/// without the reports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MissingLoads {
-    /// A node has no valid report of this collector.
+    /// A node has no valid report from this collector.
     #[error("Didn't receive an answer by all MonDs, {}'s data will be ignored.", .0.name())]
     Reports(Collector),
-    /// No report has the load of the instances with these names.
+    /// No report has a load for these instances.
     #[error("No CPU information available for [{}]", quoted(.0))]
     Instances(Vec<String>),
 }
@@ -57,7 +58,7 @@ fn quoted(names: &[String]) -> String {
 }
 
 impl Collector {
-    /// Its name at the daemons.
+    /// The collector's name in the monitoring daemon's API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,10 +67,11 @@ impl Collector {
         }
     }
 
-    /// What reports say together, one for each node in their order.
+    /// Extracts the loads from `reports`, which has one entry per node, in node order.
     ///
     /// # Errors
-    /// When a report is missing or of another collector, or an instance is in none of them.
+    /// [`MissingLoads::Reports`] if a report is missing, invalid or from another collector, and
+    /// [`MissingLoads::Instances`] if no report covers an instance.
     pub fn loads(
         self,
         description: &Description,
@@ -107,18 +109,18 @@ fn load(value: &Value) -> Option<f64> {
     value.as_f64().filter(|load| load.is_finite() && *load >= 0.0)
 }
 
-/// Reads one report, as a daemon answers.
+/// Parses one report as the monitoring daemon sends it.
 ///
 /// # Errors
-/// When it is none.
+/// If the text is not a JSON object with `name` and `data`.
 pub fn read(text: &[u8]) -> Result<Report, serde_json::Error> {
     serde_json::from_slice(text)
 }
 
-/// Reads a file with the reports of many nodes, and gives those of this collector by node.
+/// Parses a file with the reports of many nodes, and returns the reports of `collector` by node.
 ///
 /// # Errors
-/// When it is something else.
+/// If the text is not a JSON array of objects with `node` and `reports`.
 pub fn read_file(
     text: &[u8],
     collector: Collector,

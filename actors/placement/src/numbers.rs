@@ -1,9 +1,9 @@
-//! Numbers as Ganeti's tools print them.
+//! Number formatting that matches Ganeti's htools.
 //!
-//! They round the shortest decimal digits that stand for a number, half to even, and not the number
-//! itself. Scripts compare the last digit, so it has to be the same.
+//! The htools round the shortest decimal representation of a number, half to even, rather than its
+//! exact binary value. Scripts compare the last digit, so the output must be identical.
 
-/// Most digits before the point that are not written with an exponent.
+/// The maximum number of digits before the point that are printed without an exponent.
 const PLAIN_DIGITS_MAX: i32 = 7;
 
 /// The digits `d` and the exponent `e` of `0.ddd… * 10^e`.
@@ -15,7 +15,7 @@ fn digits_of(value: f64) -> (Vec<u8>, i32) {
     if digits == [0] { (digits, 0) } else { (digits, exponent + 1) }
 }
 
-/// Rounds to this many digits, and says whether one more came in front.
+/// Rounds to `n` digits. The flag is true if a carry added a leading digit.
 fn round(mut digits: Vec<u8>, n: usize) -> (bool, Vec<u8>) {
     if digits.len() <= n {
         digits.resize(n, 0);
@@ -42,7 +42,7 @@ fn text_of(digits: &[u8]) -> String {
     digits.iter().map(|&digit| char::from(b'0' + digit)).collect()
 }
 
-/// The word for a value that is not a finite number.
+/// The text for NaN or an infinity, or `None` for a finite value.
 fn word_for(value: f64) -> Option<&'static str> {
     if value.is_nan() {
         Some("NaN")
@@ -59,7 +59,7 @@ fn sign_of(value: f64) -> &'static str {
     if value.is_sign_negative() { "-" } else { "" }
 }
 
-/// With this many decimals: C's `%.Nf`, but for the rounding.
+/// Formats with `n_decimals` decimals, like C's `%.Nf` except for the rounding.
 #[must_use]
 pub fn fixed(value: f64, n_decimals: usize) -> String {
     if let Some(word) = word_for(value) {
@@ -79,8 +79,8 @@ pub fn fixed(value: f64, n_decimals: usize) -> String {
     }
 }
 
-/// Six digits, as in `1.000000e-9`, or six decimals where no exponent is needed: C's `%.6g` is not
-/// the same.
+/// Formats with six decimals, and with an exponent for very small or large values, as in
+/// `1.000000e-9`. This differs from C's `%.6g`.
 #[must_use]
 pub fn general(value: f64) -> String {
     const N_DECIMALS: usize = 6;
@@ -97,7 +97,7 @@ pub fn general(value: f64) -> String {
     format!("{sign}{}.{}e{exponent}", digits[0], text_of(&digits[1..=N_DECIMALS]))
 }
 
-/// All digits: `4.0`, `0.1`, `5.0e-2`.
+/// Formats with all significant digits, like Haskell's `show`: `4.0`, `0.1`, `5.0e-2`.
 #[must_use]
 pub fn shown(value: f64) -> String {
     if let Some(word) = word_for(value) {
@@ -112,7 +112,7 @@ pub fn shown(value: f64) -> String {
     format!("{sign}{}.{rest}e{}", digits[0], exponent - 1)
 }
 
-/// All digits, never with an exponent.
+/// Formats with all significant digits and never with an exponent.
 #[must_use]
 pub fn plain(value: f64) -> String {
     if let Some(word) = word_for(value) {
@@ -122,7 +122,7 @@ pub fn plain(value: f64) -> String {
     if text.contains('.') { text } else { format!("{text}.0") }
 }
 
-/// One count by another.
+/// Divides `part` by `whole` in floating point.
 #[must_use]
 pub fn ratio(part: i64, whole: i64) -> f64 {
     crate::cluster::fraction(part) / crate::cluster::fraction(whole)
@@ -132,7 +132,7 @@ pub fn ratio(part: i64, whole: i64) -> f64 {
 mod tests {
     use super::*;
 
-    // Each of them was printed by Ganeti's tools.
+    // The expected values were printed by Ganeti's htools.
     #[test]
     fn digits_are_rounded_half_to_even() {
         assert_eq!(fixed(0.001_953_125, 8), "0.00195312");

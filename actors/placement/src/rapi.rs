@@ -1,6 +1,6 @@
-//! A cluster as Ganeti's remote API describes it (`-m`, `hscan`).
+//! Parsing of a cluster from the responses of Ganeti's remote API (`-m`, `hscan`).
 //!
-//! Only the four documents are read here; whoever calls has fetched them.
+//! The caller fetches the four documents.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::description::{
 use crate::index::{GroupIdx, NodeIdx};
 use crate::json::{Json, JsonError, Object, policy};
 
-/// The documents, by the paths below `/2/` under which they are found.
+/// The response bodies. Each field's comment gives its path below `/2/`.
 #[derive(Clone, Copy, Debug)]
 pub struct Documents<'a> {
     /// `groups?bulk=1`
@@ -23,13 +23,13 @@ pub struct Documents<'a> {
     pub info: &'a [u8],
 }
 
-/// The group of nodes that do not say theirs.
+/// The group UUID of nodes that report none.
 const DEFAULT_GROUP: &str = "00000000-0000-0000-0000-000000000000";
 
-/// Reads a cluster.
+/// Parses the cluster description.
 ///
 /// # Errors
-/// When a document is not what it should be, or they contradict each other.
+/// [`JsonError`] if a document is malformed or refers to an unknown group or node.
 pub fn read(documents: &Documents<'_>) -> Result<Description, JsonError> {
     let mut description = Description::default();
     let mut groups = BTreeMap::new();
@@ -93,7 +93,7 @@ fn read_node(node: &Json, groups: &BTreeMap<String, GroupIdx>) -> Result<Node, J
     let parameters = node.object("ndparams")?;
     let exclusive_storage = parameters.flag("exclusive_storage")?;
     let is_live = !node.flag("offline")? && node.flag_or("vm_capable", true)?;
-    // Clusters without a volume group know of no disk space.
+    // Clusters without a volume group report no disk space.
     let known = |key: &str| !matches!(node.find(key), None | Some(Json::Null));
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
     let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
@@ -129,7 +129,7 @@ fn read_instance(
         nodes.get(node).copied().ok_or_else(unknown)
     };
     let backend = instance.object("beparams")?;
-    // What it has while it runs counts more than what it may have.
+    // Prefer the memory of the running guest to the configured memory.
     let memory_mib = match instance.find("oper_ram") {
         Some(Json::Whole(_) | Json::Fraction(_)) => instance.count("oper_ram")?,
         _ if backend.find("memory").is_some() => backend.count("memory")?,

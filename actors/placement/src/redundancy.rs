@@ -1,11 +1,11 @@
-//! Whether a cluster can lose a node: global N+1.
+//! Global N+1 redundancy: whether a cluster tolerates the failure of a node.
 //!
-//! It can if all that runs there could run elsewhere at the same time: mirrored instances on their
-//! secondary nodes, those with shared disks on any node, and the others, made anew, on any node
-//! that has room. There is one truth: allocation, `hspace` and `hcheck` ask here.
+//! It does if all instances of that node can run elsewhere at the same time: DRBD instances on
+//! their secondary nodes, instances on shared storage on any node, and the rest recreated on any
+//! node with enough capacity. Allocation, `hspace` and `hcheck` all use this module.
 //!
-//! What is placed anew goes where the score is lowest, one instance after the other, as in Ganeti.
-//! In a full cluster that can fail where another order would not.
+//! As in Ganeti, the instances are placed greedily, each where the score is lowest. In a nearly
+//! full cluster this can fail even though another order would succeed.
 
 use crate::allocate::AllocateOptions;
 use crate::cluster::{Change, Cluster, Layout, Move, Place};
@@ -14,27 +14,28 @@ use crate::evacuate::relocate;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::score::Balance;
 
-/// What runs on a node, by how it gets away.
+/// The primary instances of a failed node, grouped by how they recover.
 struct Leaving {
     mirrored: Vec<InstanceIdx>,
     shared: Vec<InstanceIdx>,
     fixed: Vec<InstanceIdx>,
 }
 
-/// A layout in which an instance after the other is tried.
+/// Checks N+1 redundancy for one candidate placement after another.
 #[derive(Clone, Debug)]
 pub(crate) struct Redundancy<'a> {
     cluster: &'a Cluster,
     before: &'a Layout,
     layout: Layout,
     scope: &'a [NodeIdx],
-    /// Nodes that may be lost.
+    /// The nodes whose failure is checked.
     checked: Vec<NodeIdx>,
-    /// The node that was found wanting last; most often it still is.
+    /// The node that failed the check most recently. It is checked first, as it usually fails
+    /// again.
     suspect: Option<NodeIdx>,
 }
 
-/// Whether a node could be lost, among these nodes.
+/// Whether the other nodes in `scope` could take over the instances of `node`.
 #[must_use]
 pub fn can_lose(cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: NodeIdx) -> bool {
     let leaving = Leaving::new(cluster, layout, node);
@@ -43,7 +44,7 @@ pub fn can_lose(cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: Nod
         || leaving.place(cluster, layout, scope, node)
 }
 
-/// The groups in which some node could not be lost, each looked at by itself.
+/// The groups that are not N+1 redundant. Each group is checked on its own.
 #[must_use]
 pub fn groups_at_risk(
     cluster: &Cluster,
@@ -60,7 +61,7 @@ pub fn groups_at_risk(
         .collect()
 }
 
-/// Whether any of these nodes could be lost.
+/// Whether the nodes in `scope` tolerate the failure of any one of them.
 #[must_use]
 pub fn is_redundant(
     cluster: &Cluster,
@@ -93,7 +94,7 @@ impl<'a> Redundancy<'a> {
         Self { cluster, before: layout, layout: copy, scope, checked, suspect: None }
     }
 
-    /// Whether any node could still be lost after an instance has come.
+    /// Whether the cluster would still be redundant after `change`, which adds a new instance.
     pub(crate) fn holds_after(&mut self, change: &Change) -> bool {
         self.layout.make(self.cluster, change);
         let Self { cluster, layout, scope, checked, suspect, .. } = &*self;
@@ -106,7 +107,7 @@ impl<'a> Redundancy<'a> {
     }
 }
 
-/// Memory that nodes give to instances that fail over to them.
+/// The memory in MiB that failed-over instances take on each node.
 type Taken = Vec<(NodeIdx, i64)>;
 
 impl Leaving {
@@ -123,7 +124,7 @@ impl Leaving {
         leaving
     }
 
-    /// Whether mirrored instances can run on their secondary nodes, and what they take there.
+    /// Checks that the DRBD instances can fail over, and returns the memory that they would take.
     fn fail_over(&self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Option<Taken> {
         let mut taken = Taken::new();
         let here = cluster.capacity(node);
@@ -132,7 +133,7 @@ impl Leaving {
             let place = layout.place(instance);
             let other = place.secondary?;
             let capacity = cluster.capacity(other);
-            // Disks stay where they are, so they only have to be possible.
+            // The disks stay in place, so only the hard limits apply.
             let has_disks = |at: NodeIdx, may_be_full: bool| {
                 let resources = &layout.load(at).real;
                 let spindles = demand.n_spindles.map_or(-1, |_| resources.n_free_spindles);
@@ -156,8 +157,8 @@ impl Leaving {
         Some(taken)
     }
 
-    /// Whether one node has room for all that has to be placed. Then no order can fail, and most
-    /// often one has.
+    /// Whether a single node can take all remaining instances. This is the usual case, and then no
+    /// placement order can fail.
     fn has_room(
         &self,
         cluster: &Cluster,
@@ -196,7 +197,7 @@ impl Leaving {
         })
     }
 
-    /// Whether all find a place, one after the other.
+    /// Whether greedy placement finds a node for every instance.
     fn place(&self, cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: NodeIdx) -> bool {
         let mut layout = layout.clone();
         for &instance in &self.mirrored {
@@ -229,7 +230,7 @@ impl Leaving {
     }
 }
 
-/// Where an instance that cannot move would be made again.
+/// Finds the best node on which to recreate an instance that cannot move.
 fn make_anew(
     cluster: &Cluster,
     layout: &Layout,

@@ -1,44 +1,46 @@
-//! Clusters that are only thought of (`--simulate`).
+//! Simulated clusters (`--simulate`).
 
 use crate::description::{AllocPolicy, Description, Group, Node};
 use crate::index::GroupIdx;
 use crate::limits::{NODES_MAX, SIZE_MAX};
 use crate::sizes::size_mib;
 
-/// A description of a group that cannot be read.
+/// The specification of a simulated group is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SimulatedError {
-    /// It has too few or too many parts.
+    /// The specification has too few or too many fields.
     #[error(
         "Invalid cluster specification, expected 5 to 7 comma-separated sections (allocation \
          policy, node count, disk size, memory size, number of CPUs, spindles, exclusive storage) \
          but got {n}: '{text}'"
     )]
     Parts {
-        /// How many.
+        /// The number of fields.
         n: usize,
-        /// All of it.
+        /// The whole specification.
         text: String,
     },
-    /// One of them is wrong.
+    /// One field is invalid.
     #[error("{what}: cannot read '{text}'")]
     Part {
-        /// The what concerned.
+        /// The name of the field.
         what: &'static str,
-        /// What it is.
+        /// The invalid value.
         text: String,
     },
-    /// There are more nodes than anybody has.
+    /// The groups together have more than [`NODES_MAX`] nodes.
     #[error("more than {NODES_MAX} nodes")]
     TooMany,
 }
 
-/// Makes a cluster without instances, with a group for each text such as `p,20,8t,64g,16`:
-/// allocation policy, number of nodes, disk, memory, processors, and if wanted spindles and `True`
-/// for exclusive storage.
+/// Builds a cluster without instances, with one group per specification such as `p,20,8t,64g,16`.
+///
+/// The fields are the allocation policy, node count, disk space, memory and CPU count, optionally
+/// followed by the spindle count and `True` for exclusive storage.
 ///
 /// # Errors
-/// When a text cannot be read.
+/// [`SimulatedError::Parts`] or [`SimulatedError::Part`] if a specification is malformed, and
+/// [`SimulatedError::TooMany`] if there are too many nodes.
 pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
     let mut description = Description::default();
     for (at, text) in groups.iter().enumerate() {

@@ -1,26 +1,26 @@
-//! Sizes as people type them.
+//! Parsing of sizes with units.
 
 use crate::limits::SIZE_MAX;
 
-/// A size that cannot be read.
+/// A size cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// It does not begin with a number.
+    /// The text does not start with a number.
     #[error("Can't parse string '{0}'")]
     Number(String),
-    /// Nothing is measured so.
+    /// The unit is unknown.
     #[error("Unknown unit '{0}'")]
     Unit(String),
-    /// No machine has that.
+    /// The size exceeds [`SIZE_MAX`] MiB.
     #[error("'{0}' is too large")]
     TooLarge(String),
 }
 
-/// Reads a size in MiB. `m`, `g`, `t` and `KiB`-like units are binary, `M`, `G`, `T` and `MB`-like
-/// ones decimal, as in Ganeti.
+/// Parses a size and returns it in MiB. As in Ganeti, `m`, `g`, `t`, `MiB`, `GiB` and `TiB` are
+/// binary, and `M`, `G`, `T`, `MB`, `GB` and `TB` are decimal. The default unit is MiB.
 ///
 /// # Errors
-/// When it is none.
+/// [`SizeError::Number`], [`SizeError::Unit`] or [`SizeError::TooLarge`].
 pub fn size_mib(text: &str) -> Result<i64, SizeError> {
     const MIB: i128 = 1 << 20;
     let n_digits = text.bytes().take_while(u8::is_ascii_digit).count();

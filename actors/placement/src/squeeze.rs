@@ -1,4 +1,4 @@
-//! Which nodes can be switched off, or have to be switched on (`hsqueeze`).
+//! Power saving: which nodes can be powered off or must be powered on (`hsqueeze`).
 
 use crate::balance::{BalanceOptions, Steepest, Step};
 use crate::cluster::{Cluster, Demand, Layout, Place, fraction, whole};
@@ -6,20 +6,20 @@ use crate::description::{DiskTemplate, Instance, InstanceStatus, Spec};
 use crate::index::NodeIdx;
 use crate::tags::{TagRules, is_standby};
 
-/// A cluster after nodes have been switched on or off, and balanced.
+/// The result of powering nodes on or off and then balancing.
 #[derive(Clone, Debug)]
 pub struct Squeezed {
-    /// The nodes.
+    /// The nodes whose state changes.
     pub nodes: Vec<NodeIdx>,
     /// The cluster, with these nodes in their new state.
     pub cluster: Cluster,
-    /// Where the instances are then.
+    /// The layout after balancing.
     pub layout: Layout,
-    /// How they get there.
+    /// The moves that lead to `layout`.
     pub steps: Vec<Step>,
 }
 
-/// What has to stay free on every node: a multiple of what an instance usually needs, rounded down.
+/// The resources that must stay free on every node: `spec` times `factor`, rounded down.
 #[must_use]
 pub fn reserve(spec: &Spec, factor: f64) -> Demand {
     let scaled = |amount: i64| whole(factor * fraction(amount));
@@ -43,7 +43,7 @@ pub fn reserve(spec: &Spec, factor: f64) -> Demand {
     Demand::new(&instance, &mut TagRules::default())
 }
 
-/// Whether every node has this free, those that are offline included.
+/// Whether `reserve` fits on every node, including offline nodes.
 #[must_use]
 pub fn has_reserve(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> bool {
     cluster.nodes().all(|node| {
@@ -52,8 +52,8 @@ pub fn has_reserve(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> bool
     })
 }
 
-/// Nodes that could be switched off, the fullest first: not the master, without copies, and without
-/// disks of their own.
+/// The nodes that could be powered off, most instances first. The master and nodes that hold
+/// instance disks are excluded.
 #[must_use]
 pub fn offline_candidates(cluster: &Cluster, layout: &Layout) -> Vec<NodeIdx> {
     let can_go = |&node: &NodeIdx| {
@@ -69,7 +69,7 @@ pub fn offline_candidates(cluster: &Cluster, layout: &Layout) -> Vec<NodeIdx> {
     candidates
 }
 
-/// Nodes that are off to save power.
+/// The offline nodes that are tagged as standby.
 #[must_use]
 pub fn online_candidates(cluster: &Cluster) -> Vec<NodeIdx> {
     let is_candidate = |&node: &NodeIdx| {
@@ -79,7 +79,7 @@ pub fn online_candidates(cluster: &Cluster) -> Vec<NodeIdx> {
     cluster.nodes().filter(is_candidate).collect()
 }
 
-/// Switches nodes on or off and balances.
+/// Marks `nodes` offline or online, and balances the cluster.
 #[must_use]
 pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bool) -> Squeezed {
     let options = BalanceOptions {
@@ -97,8 +97,8 @@ pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bo
     Squeezed { nodes: nodes.to_vec(), cluster: switched, layout, steps }
 }
 
-/// As many nodes as can be off at the same time with all instances running and this free on every
-/// node; the emptiest first.
+/// Greedily selects nodes to power off, trying the emptiest first. All instances must still run on
+/// online nodes, and `reserve` must still fit on every node.
 #[must_use]
 pub fn nodes_to_offline(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> Vec<NodeIdx> {
     let mut chosen: Vec<NodeIdx> = Vec::new();
@@ -112,8 +112,8 @@ pub fn nodes_to_offline(cluster: &Cluster, layout: &Layout, reserve: &Demand) ->
     chosen
 }
 
-/// As few of the nodes that are off as have to be on so that this is free on every node; nothing if
-/// all of them are not enough.
+/// The shortest prefix of the standby nodes that must be powered on so that `reserve` fits on every
+/// node. Returns `None` if even all of them are not enough.
 #[must_use]
 pub fn nodes_to_online(
     cluster: &Cluster,

@@ -1,15 +1,14 @@
-//! Tags that are rules (C290).
+//! Tags that define placement rules, as in hbal(1).
 //!
-//! | tag of the cluster | what it says |
+//! | cluster tag | meaning |
 //! | --- | --- |
-//! | `htools:iextags:X` | instances with the same tag that begins with `X` keep apart |
-//! | `htools:nlocation:X` | tags `X:…` of nodes name what fails together |
-//! | `htools:desiredlocation:X` | a tag of an instance that begins with `X` names where it should
-//! be |
-//! | `htools:migration:X` | tags `X:…` of nodes name what guests need of a node |
-//! | `htools:allowmigration:a::b` | a node with the tag `b` takes guests from one with `a`, too |
+//! | `htools:iextags:X` | instances that share a tag starting with `X` must not share a primary |
+//! | `htools:nlocation:X` | node tags `X:…` name failure domains |
+//! | `htools:desiredlocation:X` | instance tags starting with `X` name a desired location |
+//! | `htools:migration:X` | guests only migrate to nodes that have the source's tags `X:…` |
+//! | `htools:allowmigration:a::b` | nodes tagged `b` also accept guests from nodes tagged `a` |
 //!
-//! A node with a tag `htools:standby:…` is off to save power, and `hsqueeze` may switch it on.
+//! A node tagged `htools:standby:…` is powered off to save energy, and `hsqueeze` may power it on.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +21,16 @@ const MIGRATION: &str = "htools:migration:";
 const ALLOW_MIGRATION: &str = "htools:allowmigration:";
 const STANDBY: &str = "htools:standby:";
 
-/// The tag that `hsqueeze` gives to nodes that it switches off.
+/// The tag that `hsqueeze` adds to the nodes that it powers off.
 pub const STANDBY_AUTO: &str = "htools:standby:auto";
 
-/// Whether a node is off to save power.
+/// Whether a node has a standby tag.
 #[must_use]
 pub fn is_standby(node: &Node) -> bool {
     node.tags.iter().any(|tag| tag.starts_with(STANDBY))
 }
 
-/// Texts as numbers, which are the same for the same text.
+/// Maps each distinct string to a number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interned(BTreeMap<String, u32>);
 
@@ -45,7 +44,7 @@ impl Interned {
         number
     }
 
-    /// In order and each once.
+    /// Interns `texts` and returns the numbers sorted and without duplicates.
     fn numbers<'a>(&mut self, texts: impl Iterator<Item = &'a String>) -> Box<[u32]> {
         let mut numbers: Vec<u32> = texts.map(|text| self.number(text)).collect();
         numbers.sort_unstable();
@@ -54,7 +53,7 @@ impl Interned {
     }
 }
 
-/// The rules of a cluster, and the tags that were met under them.
+/// A cluster's tag rules, and the interned tags that matched them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TagRules {
     exclusion: Vec<String>,
@@ -66,7 +65,7 @@ pub(crate) struct TagRules {
 }
 
 impl TagRules {
-    /// The rules among the tags of a cluster, and more prefixes of exclusion tags.
+    /// Extracts the rules from the cluster tags. `extra_exclusion` adds exclusion tag prefixes.
     pub(crate) fn new(cluster_tags: &[String], more_exclusion: &[String]) -> Self {
         let named = |prefix: &str| {
             let named = cluster_tags.iter().filter_map(|tag| tag.strip_prefix(prefix));
@@ -94,7 +93,7 @@ impl TagRules {
         }
     }
 
-    /// The text behind a number.
+    /// The tag that was interned as `number`.
     pub(crate) fn text(&self, number: u32) -> Option<&str> {
         self.tags.0.iter().find(|(_, known)| **known == number).map(|(text, _)| text.as_str())
     }
@@ -111,12 +110,12 @@ impl TagRules {
         self.tags.numbers(beginning(&node.tags, &self.locations))
     }
 
-    /// What guests on a node may need.
+    /// The tags that a migration target must accept to take guests from this node.
     pub(crate) fn migration_sent(&mut self, node: &Node) -> Box<[u32]> {
         self.tags.numbers(beginning(&node.tags, &self.migration))
     }
 
-    /// What guests may need that come to a node.
+    /// The migration tags that this node accepts: its own, and those that `allowmigration` adds.
     pub(crate) fn migration_taken(&mut self, node: &Node) -> Box<[u32]> {
         let own: Vec<&String> = beginning(&node.tags, &self.migration).collect();
         let allowed = self.allowed_migrations.iter();
@@ -129,7 +128,7 @@ fn beginning<'a>(tags: &'a [String], prefixes: &[String]) -> impl Iterator<Item 
     tags.iter().filter(|tag| prefixes.iter().any(|prefix| tag.starts_with(prefix)))
 }
 
-/// How many numbers two ordered lists have in common.
+/// Counts the numbers that two sorted lists have in common.
 #[must_use]
 pub(crate) fn n_common(a: &[u32], b: &[u32]) -> i64 {
     let mut a = a.iter().peekable();

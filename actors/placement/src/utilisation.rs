@@ -1,35 +1,35 @@
-//! What instances use, as a file says it (`-U`).
+//! Parser for instance utilisation files (`-U`).
 
 use crate::cluster::Utilisation;
 
-/// A line that cannot be read.
+/// A line of a utilisation file is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UtilisationError {
-    /// It has not five words.
+    /// The line does not have five fields.
     #[error("line {line}: Cannot parse line {text}")]
     Words {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// All of it.
+        /// The whole line.
         text: String,
     },
-    /// A word is no number.
+    /// A field is not a finite, non-negative number.
     #[error("line {line}: {name}: cannot parse string '{text}'")]
     Number {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The instance.
+        /// The instance name.
         name: String,
-        /// The word.
+        /// The invalid field.
         text: String,
     },
 }
 
-/// Reads lines with the name of an instance and its use of processors, memory, disks and network,
-/// in any unit that is the same for all.
+/// Parses lines with an instance name and its CPU, memory, disk and network load. The units are
+/// arbitrary but must be the same for all instances.
 ///
 /// # Errors
-/// When a line is something else.
+/// [`UtilisationError::Words`] or [`UtilisationError::Number`] for the first invalid line.
 pub fn read(text: &str) -> Result<Utilisation, UtilisationError> {
     let mut used = Utilisation::new();
     for (at, text) in text.lines().enumerate() {

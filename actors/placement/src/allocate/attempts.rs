@@ -1,4 +1,4 @@
-//! What came of trying places.
+//! The results of trying placements for an instance.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::cluster::{Change, Cluster};
 use crate::failure::FailMode;
 use crate::numbers::fixed;
 
-/// How often something failed, by the reason.
+/// The number of failed placements per [`FailMode`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailCounts([usize; FailMode::ALL.len()]);
 
@@ -26,13 +26,13 @@ impl FailCounts {
         FailMode::ALL.into_iter().zip(self.0)
     }
 
-    /// How often it failed for this reason.
+    /// The number of failures with this reason.
     #[must_use]
     pub fn of(&self, reason: FailMode) -> usize {
         self.0[reason as usize]
     }
 
-    /// How often in all.
+    /// The number of failures with any reason.
     #[must_use]
     pub fn total(&self) -> usize {
         self.0.iter().sum()
@@ -50,9 +50,9 @@ impl fmt::Display for FailCounts {
     }
 }
 
-/// By what places are compared; less is better.
+/// A value by which placements are compared. Lower is better.
 pub trait Metric: PartialOrd + Clone {
-    /// As it is shown.
+    /// Formats the value for `hail`'s output.
     fn text(&self) -> String;
 }
 
@@ -62,23 +62,23 @@ impl Metric for f64 {
     }
 }
 
-/// A place that was found.
+/// A feasible placement and its metric.
 #[derive(Clone, Debug)]
 pub struct Found<M> {
-    /// What taking it leads to.
+    /// The placement and the resulting node loads.
     pub change: Change,
-    /// How good it is.
+    /// The rating of the placement. Lower is better.
     pub metric: M,
 }
 
-/// What came of trying places for one instance.
+/// The result of trying placements for one instance.
 #[derive(Clone, Debug)]
 pub struct Attempts<M> {
-    /// Places that were not possible.
+    /// The infeasible placements, counted by reason.
     pub failures: FailCounts,
-    /// Places that were.
+    /// The number of feasible placements.
     pub n_found: usize,
-    /// The best of them.
+    /// The best feasible placement.
     pub best: Option<Found<M>>,
 }
 
@@ -89,7 +89,7 @@ impl<M> Default for Attempts<M> {
 }
 
 impl<M: Metric> Attempts<M> {
-    /// Adds what came of trying more places. Of equals the later one is taken.
+    /// Merges the results of later attempts. On a tie, the later solution wins.
     pub(crate) fn join(&mut self, later: Self) {
         self.failures.join(later.failures);
         self.n_found += later.n_found;
@@ -105,7 +105,7 @@ impl<M: Metric> Attempts<M> {
         }
     }
 
-    /// In the words that scripts look for in what `hail` says.
+    /// Summarizes the result in `hail`'s wording, which scripts parse.
     #[must_use]
     pub fn describe(&self, cluster: &Cluster) -> String {
         let Self { failures, n_found, best } = self;
@@ -125,10 +125,10 @@ impl<M: Metric> Attempts<M> {
     }
 }
 
-/// Takes the best candidate that is good enough, and counts the better ones that are not.
+/// Picks the best acceptable candidate and counts the better ones as N+1 failures.
 ///
-/// Candidates have what their score about is, and are in the order in which they were tried. Of
-/// equals the later one comes first.
+/// `candidates` holds estimated scores, in the order in which the candidates were tried. On a tie,
+/// the later candidate wins.
 pub(super) fn choose<T: Copy>(
     candidates: &[(f64, T)],
     exact: impl Fn(T) -> Found<f64>,
@@ -139,7 +139,7 @@ pub(super) fn choose<T: Copy>(
     let margin = lowest + crate::score::TOLERANCE * lowest.abs().max(1.0);
     let mut attempts = Attempts::default();
     let mut n_bad = 0;
-    // Most often one of the first is good, and the others need not be scored exactly.
+    // Usually one of the best candidates is acceptable, so the rest need no exact score.
     for is_near in [true, false] {
         let group = candidates.iter().filter(|(score, _)| (*score <= margin) == is_near);
         let mut group: Vec<Found<f64>> = group.map(|(_, one)| exact(*one)).collect();

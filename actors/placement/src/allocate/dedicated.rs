@@ -1,8 +1,8 @@
-//! Clusters where each instance has disks of its own (exclusive storage).
+//! Allocation in clusters with exclusive storage.
 //!
-//! What counts there is not how even the load is, but how many more instances a place costs. For
-//! each kind of instance that the policy has, the largest first, it is counted how many of the
-//! smallest would have fitted before and do not any more.
+//! The goal here is not an even load but to lose as few future allocations as possible. For each
+//! minimum size in the instance policy, largest first, the metric counts how many fewer instances
+//! of that size fit after the placement.
 
 use super::attempts::{Attempts, Found, Metric};
 use super::groups::{Tried, best_group, check_networks, describe, named_group};
@@ -13,12 +13,12 @@ use crate::failure::FailMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::tags::TagRules;
 
-/// What a place costs; of equal costs the node with less free disk space is taken.
+/// The cost of a placement. On a tie, the placement that leaves less free disk space wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct LostAllocations {
-    /// Instances that do not fit any more, by their kind.
+    /// How many fewer instances fit, for each minimum size in the policy.
     pub lost: Vec<i64>,
-    /// Disk space that is left.
+    /// The free disk space that remains on the chosen nodes.
     pub free_disk_mib: i64,
 }
 
@@ -29,7 +29,7 @@ impl Metric for LostAllocations {
     }
 }
 
-/// Whether all nodes of a group, or of all groups that take instances, have exclusive storage.
+/// Whether all nodes of `group` have exclusive storage. `None` means all allocable groups.
 #[must_use]
 pub fn is_dedicated(cluster: &Cluster, group: Option<&str>) -> bool {
     let counts = |node: NodeIdx| {
@@ -42,7 +42,7 @@ pub fn is_dedicated(cluster: &Cluster, group: Option<&str>) -> bool {
     cluster.nodes().all(|node| cluster.capacity(node).exclusive_storage || !counts(node))
 }
 
-/// The smallest instances that a policy allows, the largest disk first.
+/// The minimum instance size of each policy range, largest disk first.
 fn smallest(policy: &Policy) -> Vec<Demand> {
     let mut specs: Vec<Spec> = policy.bounds.iter().map(|bounds| bounds.min).collect();
     specs.sort_by_key(|spec| std::cmp::Reverse(spec.disk_mib));
@@ -69,7 +69,7 @@ fn smallest(policy: &Policy) -> Vec<Demand> {
     specs.iter().map(demand).collect()
 }
 
-/// How many instances of each kind would fit on a node.
+/// How many instances of each size would fit on a node.
 fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, kinds: &[Demand]) -> Vec<i64> {
     let capacity = cluster.capacity(node);
     let n_fitting = |kind: &Demand| {
@@ -84,10 +84,12 @@ fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, kinds: &[Demand]) ->
 }
 
 impl Wanted {
-    /// Finds a place for it in a cluster with exclusive storage.
+    /// Finds a placement for the instance in a cluster with exclusive storage.
     ///
     /// # Errors
-    /// When no group has one, or there is no such group.
+    /// Without a requested group, [`AllocateError::NoPlace`] if the instance fits in no group.
+    /// With one, [`AllocateError::UnknownGroup`], [`AllocateError::NotConnected`],
+    /// [`AllocateError::NoOnlineNodes`] or [`AllocateError::TooFewOnlineNodes`].
     pub fn allocate_dedicated(
         &self,
         cluster: &Cluster,

@@ -1,15 +1,15 @@
 //! The reasons why a new instance cannot be placed.
 
-/// Why an instance cannot be anywhere, in Ganeti's words.
+/// Why an instance cannot be allocated. The messages are Ganeti's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllocateError {
     /// The requested group does not exist.
     #[error("Wrong number of elems found with name {name}")]
     UnknownGroup {
-        /// The name or UUID that was given.
+        /// The requested name or UUID.
         name: String,
     },
-    /// The group lacks a network of the instance.
+    /// The group is not connected to a network that the instance needs.
     #[error("The group {0}")]
     NotConnected(MissingNetwork),
     /// No node is online and allowed.
@@ -33,10 +33,10 @@ pub enum AllocateError {
     /// The instance fits on none of the nodes that were tried.
     #[error("{}", log.join(", "))]
     NoPlace {
-        /// What was tried, for people.
+        /// A human-readable summary for each group.
         log: Vec<String>,
     },
-    /// A secondary node was requested for an instance that has one.
+    /// A secondary node was requested for an instance that already has one.
     #[error("Instance already has a secondary")]
     HasSecondary,
 }

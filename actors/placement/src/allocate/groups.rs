@@ -1,4 +1,4 @@
-//! Which group a new instance goes to.
+//! Selection of the node group for a new instance.
 
 use super::attempts::{Attempts, Found, Metric};
 use super::{AllocateError, AllocateOptions, Allocator, MissingNetwork, Targets};
@@ -6,34 +6,37 @@ use crate::cluster::{Change, Cluster, Layout};
 use crate::description::AllocPolicy;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
-/// An instance that is nowhere yet.
+/// A request to allocate an instance that has no placement yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// The instance concerned.
+    /// The instance, which must already have been added to the [`Cluster`].
     pub instance: InstanceIdx,
-    /// How many nodes it needs.
+    /// The number of nodes that the instance needs: 1, or 2 for DRBD.
     pub n_nodes: usize,
-    /// The group that it has to go to.
+    /// The name or UUID of the required group. `None` allows any group.
     pub group: Option<String>,
 }
 
-/// What came of one instance.
+/// The result of allocating one instance.
 #[derive(Clone, Debug)]
 pub struct Allocated {
-    /// What its place leads to; nothing if there is none.
+    /// The chosen placement and the resulting node loads. `None` if the instance does not fit.
     pub change: Option<Change>,
-    /// What was tried, for people.
+    /// A human-readable summary for each group that was tried.
     pub log: Vec<String>,
 }
 
-/// What came of trying each group.
+/// The allocation result for each group.
 pub(super) type Tried<M> = Vec<(GroupIdx, Result<Attempts<M>, AllocateError>)>;
 
 impl Wanted {
-    /// Finds a place for it.
+    /// Finds a placement for the instance.
     ///
     /// # Errors
-    /// When no group has one, or there is no such group.
+    /// Without a requested group, [`AllocateError::NoPlace`] if the instance fits in no group, or
+    /// [`AllocateError::NoAllowedGroup`] if no group has nodes. With one,
+    /// [`AllocateError::UnknownGroup`], [`AllocateError::NotConnected`],
+    /// [`AllocateError::NoOnlineNodes`] or [`AllocateError::TooFewOnlineNodes`].
     pub fn allocate(
         &self,
         cluster: &Cluster,
@@ -67,7 +70,7 @@ impl Wanted {
         Ok(Allocator { cluster, layout, options, scope }.attempt(self.instance, &targets))
     }
 
-    /// The best group, with a place there and what was tried. Only some may be allowed.
+    /// Returns the best group, the best placement in it, and the log. `allowed` limits the groups.
     pub(crate) fn find_group(
         &self,
         cluster: &Cluster,
@@ -118,13 +121,13 @@ impl Allocated {
     }
 }
 
-/// The group of this name or UUID.
+/// Looks up a group by name or UUID.
 pub(super) fn named_group(cluster: &Cluster, name: &str) -> Result<GroupIdx, AllocateError> {
     let unknown = || AllocateError::UnknownGroup { name: name.to_owned() };
     cluster.description.group_named(name).ok_or_else(unknown)
 }
 
-/// Whether the instance needs a network that the group is not connected to.
+/// Checks whether the instance needs a network that the group is not connected to.
 fn missing_network(
     cluster: &Cluster,
     group: GroupIdx,
@@ -163,8 +166,8 @@ pub(super) fn describe<M: Metric>(
     }
 }
 
-/// The best of the groups that have a place: by their policy, then by the score. Of equals the
-/// last.
+/// Picks the best group with a solution, by allocation policy and then by metric. On a tie, the
+/// last group wins.
 pub(super) fn best_group<M: Metric>(
     cluster: &Cluster,
     tried: Tried<M>,

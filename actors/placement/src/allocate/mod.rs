@@ -1,7 +1,7 @@
-//! Where a new instance should be.
+//! Allocation of new instances.
 //!
-//! All nodes, or pairs of nodes, are tried, and the one after which the score is lowest is taken.
-//! With capacity checks it has to leave the cluster able to lose any node ([`crate::redundancy`]).
+//! The allocator tries every node, or every pair of nodes, and picks the placement with the lowest
+//! score. With capacity checks, the cluster must also stay N+1 redundant ([`crate::redundancy`]).
 
 mod attempts;
 mod dedicated;
@@ -23,18 +23,18 @@ use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::redundancy::Redundancy;
 use crate::score::Balance;
 
-/// How to allocate. The default is that of Ganeti's tools.
+/// Allocation options. The defaults are those of Ganeti's htools.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AllocateOptions {
-    /// Whether to do what should not be, if it can be.
+    /// Whether to ignore soft limits, such as policy ratios and exclusion tags.
     pub ignore_soft_errors: bool,
-    /// Whether the cluster has to be able to lose any node afterwards.
+    /// Whether the cluster must still tolerate the failure of any node after the allocation.
     pub capacity_checks: bool,
-    /// Groups for which that does not count.
+    /// Groups that are exempt from the capacity checks.
     pub unchecked_groups: Vec<GroupIdx>,
-    /// Only these nodes, by their full names.
+    /// If set, only the nodes with these full names are used.
     pub restrict_to: Option<Vec<String>>,
-    /// Whether nodes that are offline need not be spared.
+    /// Whether the capacity checks skip nodes that are already offline.
     pub accept_existing: bool,
 }
 
@@ -50,18 +50,18 @@ impl Default for AllocateOptions {
     }
 }
 
-/// Where an instance may go.
+/// The candidate nodes for an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Targets {
-    /// To one of these nodes.
+    /// Candidate primary nodes for an instance that needs one node.
     Nodes(Vec<NodeIdx>),
-    /// To one of the first nodes, with a copy on one of the second ones of the same group.
+    /// Candidate primary and secondary nodes. Both nodes of a pair must be in the same group.
     Pairs(Vec<NodeIdx>, Vec<NodeIdx>),
 }
 
 impl Targets {
-    /// Those of some nodes that are online and allowed. `allocable_only` leaves groups out that
-    /// take no new instances.
+    /// Selects the `nodes` that are online and allowed by `options`. `allocable_only` also excludes
+    /// the nodes of unallocable groups.
     #[must_use]
     pub fn among(
         cluster: &Cluster,
@@ -86,7 +86,7 @@ impl Targets {
         }
     }
 
-    /// Why there is nothing to be tried, if so.
+    /// Returns the error to report if there is no node or pair to try.
     #[must_use]
     pub fn lack(&self, cluster: &Cluster) -> Option<AllocateError> {
         let group = |node: NodeIdx| cluster.capacity(node).group;
@@ -101,18 +101,18 @@ impl Targets {
     }
 }
 
-/// Tries places for one instance after the other.
+/// Finds the best placement for one instance at a time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allocator<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) layout: &'a Layout,
     pub(crate) options: &'a AllocateOptions,
-    /// The nodes whose score counts, and that may be lost.
+    /// The nodes that are scored and checked for N+1 redundancy.
     pub(crate) scope: &'a [NodeIdx],
 }
 
 impl Allocator<'_> {
-    /// Tries all targets for an instance that is nowhere yet.
+    /// Tries all targets for an instance that has no placement yet.
     pub(crate) fn attempt(&self, instance: InstanceIdx, targets: &Targets) -> Attempts<f64> {
         let balance = Balance::new(self.cluster, self.layout, self.scope);
         match targets {

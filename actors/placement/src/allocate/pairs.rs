@@ -1,4 +1,4 @@
-//! Instances that need two nodes.
+//! Allocation of instances that need two nodes.
 
 use super::Allocator;
 use super::attempts::{Attempts, FailCounts, Found, choose};
@@ -7,7 +7,7 @@ use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{ALL, Balance, Moments, Outlook, PLAIN, Shift, Statistics};
 
-/// What a search for one instance knows before it looks at pairs.
+/// The data that is computed once per instance, before the node pairs are tried.
 struct Search<'a, const N: usize> {
     allocator: &'a Allocator<'a>,
     instance: InstanceIdx,
@@ -15,7 +15,8 @@ struct Search<'a, const N: usize> {
     outlook: Outlook<'a>,
     statistics: Statistics<'a>,
     secondaries: &'a [NodeIdx],
-    /// The same nodes with a copy, where they keep nothing for its primary node yet.
+    /// The effect of making each of `secondaries` the secondary node, assuming that it reserves no
+    /// memory for the primary node yet.
     as_secondary: Vec<Result<Shift<N>, FailMode>>,
 }
 
@@ -60,7 +61,7 @@ impl Allocator<'_> {
         for &primary in primaries {
             kept.fill_kept_for(self.cluster, self.layout, primary);
             search.with_primary(primary, &kept, &mut candidates, &mut attempts.failures);
-            // Ganeti counts those that are not good for each primary node.
+            // Ganeti counts the N+1 failures separately for each primary node.
             if let Some(redundancy) = &mut redundancy {
                 attempts.join(search.choose(&candidates, |change| redundancy.holds_after(change)));
                 candidates.clear();
@@ -81,7 +82,7 @@ impl<const N: usize> Search<'_, N> {
         Ok(self.outlook.shift(cluster, node, old, &load))
     }
 
-    /// The node with the instance, and how many instances more fail together then.
+    /// The effect of making `node` the primary node, and the change in the exclusion penalty.
     fn as_primary(&self, node: NodeIdx) -> Result<(Shift<N>, i64), FailMode> {
         let Allocator { cluster, layout, options, .. } = *self.allocator;
         cluster.check_policy(self.instance, node)?;
@@ -95,7 +96,8 @@ impl<const N: usize> Search<'_, N> {
         Ok((shift, new_pairs))
     }
 
-    /// Adds the places with this primary node that are possible, and why others are not.
+    /// Adds the feasible pairs with this primary node to `candidates` and counts the other pairs in
+    /// `failures`.
     fn with_primary(
         &self,
         primary: NodeIdx,

@@ -1,4 +1,4 @@
-//! A second node for an instance that has one, to have its disks mirrored.
+//! Allocation of a secondary node for converting an instance to DRBD.
 
 use super::attempts::Attempts;
 use super::{AllocateError, AllocateOptions, Allocator, Targets};
@@ -6,11 +6,13 @@ use crate::cluster::{Cluster, Layout};
 use crate::description::DiskTemplate;
 use crate::index::InstanceIdx;
 
-/// Finds the second node. The cluster and the layout are then those with the mirrored instance in
-/// place of the old one.
+/// Finds a secondary node for `instance`.
+///
+/// The instance is taken off its primary node in `layout`, and a DRBD copy of it is added to
+/// `cluster`. The result refers to that copy.
 ///
 /// # Errors
-/// When it has a secondary node already, or its group no other node.
+/// [`AllocateError::HasSecondary`] if the instance already has a secondary node.
 pub fn allocate_secondary(
     cluster: &mut Cluster,
     layout: &mut Layout,

@@ -1,4 +1,4 @@
-//! Instances that need one node.
+//! Allocation of instances that need one node.
 
 use super::Allocator;
 use super::attempts::{Attempts, Found, choose};

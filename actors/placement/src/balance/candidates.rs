@@ -1,8 +1,8 @@
-//! All moves of an instance, with what the score would about be after each.
+//! Enumeration of an instance's moves, with an estimated score for each.
 //!
-//! What moves have in common is computed once: the node that the instance leaves is the same for
-//! all targets, and a target looks the same for two kinds of moves. The rules are those of
-//! [`Layout::attempt`], which has the last word.
+//! Shared work is done once: the source node is the same for all targets, and two kinds of moves
+//! affect a target in the same way. The feasibility rules duplicate those of [`Layout::attempt`],
+//! which is authoritative.
 
 use super::BalanceOptions;
 use super::copies::Copies;
@@ -10,12 +10,12 @@ use crate::cluster::{Capacity, Cluster, Demand, Layout, Load, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{ALL, Finalists, Footprint, Outlook, PLAIN, Part};
 
-/// A move that may be the best.
+/// An instance and one of its moves.
 pub(crate) type Candidate = (InstanceIdx, Move);
 
-/// Who is told of moves.
+/// Receives the moves that a search finds.
 pub(crate) trait Offers {
-    /// A move to a place, and what the score would about be then.
+    /// Receives a move, its estimated score, and the resulting placement.
     fn offer(&mut self, score: f64, candidate: Candidate, place: Place);
 }
 
@@ -26,7 +26,7 @@ impl Offers for Finalists<Candidate> {
     }
 }
 
-/// What every search of one step shares.
+/// The state that the searches for all instances share during one balancing step.
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -58,30 +58,31 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// A node with its fixed numbers.
+    /// Pairs a node with its capacity.
     #[inline]
     pub(super) fn at(&self, node: NodeIdx) -> (NodeIdx, &'a Capacity) {
         (node, self.cluster.capacity(node))
     }
 }
 
-/// An instance that may move. Of each half of the score so many lanes are looked at.
+/// An instance whose moves are being enumerated. `N` is the number of lanes in use in each half of
+/// the score.
 pub(super) struct Guest<'a, const N: usize> {
     pub(super) search: &'a Search<'a>,
     pub(super) instance: InstanceIdx,
     pub(super) demand: &'a Demand,
     pub(super) footprint: Footprint,
     pub(super) old: Place,
-    /// What counts against its place.
+    /// The location penalty of the current placement.
     misplacement: i64,
-    /// Whether to refuse only what cannot be, because of the options, or for leaving the primary or
-    /// the secondary node.
+    /// Whether soft limits are ignored because of the options. The next two flags are also set if
+    /// the primary or the secondary node, respectively, is offline.
     pub(super) force: bool,
     pub(super) force_primary: bool,
     pub(super) force_secondary: bool,
-    /// The primary node without it.
+    /// The load of the primary node without the instance.
     pub(super) left: Load,
-    /// What the guest does to that node when it leaves.
+    /// The change in the guest half of the score when the guest leaves the primary node.
     pub(super) leaves: Part<N>,
 }
 
@@ -112,7 +113,7 @@ impl<'a, const N: usize> Guest<'a, N> {
         }
     }
 
-    /// How many faults more count with this load on a node.
+    /// The change in penalties if `node` had this load.
     pub(super) fn new_faults(&self, node: NodeIdx, load: &Load) -> i64 {
         let Search { cluster, layout, outlook, .. } = self.search;
         outlook.new_faults(cluster.capacity(node), node, layout.load(node), load)
@@ -124,8 +125,8 @@ impl<'a, const N: usize> Guest<'a, N> {
         self.search.layout.residents[node.at()].n_conflicts(self.demand, n_own)
     }
 
-    /// Whether it could run on a node that it has nothing to do with yet, and how many faults more
-    /// count then.
+    /// Checks whether the instance fits on a node that it does not use yet. If so, returns the
+    /// change in penalties.
     #[inline]
     pub(super) fn comes(&self, node: NodeIdx, force: bool) -> Option<i64> {
         let Search { cluster, layout, .. } = self.search;
@@ -137,7 +138,7 @@ impl<'a, const N: usize> Guest<'a, N> {
         Some(load.new_faults_with(capacity, demand, n_conflicts))
     }
 
-    /// What speaks against a place beside the loads of nodes: failure domains.
+    /// The change in the penalties for failure domains, which do not depend on node loads.
     #[inline]
     fn place_faults(&self, place: Place) -> i64 {
         let Search { cluster, outlook, .. } = self.search;
@@ -149,7 +150,7 @@ impl<'a, const N: usize> Guest<'a, N> {
         faults + outlook.balance().new_pairs(cluster, from, place.primary, self.demand)
     }
 
-    /// Offers a move, with the half of the score that is about guests.
+    /// Offers a move. `disks` and `guest_score` are the two halves of its score.
     #[inline]
     pub(super) fn offer(
         &self,
@@ -163,7 +164,7 @@ impl<'a, const N: usize> Guest<'a, N> {
         offers.offer(score, (self.instance, wanted), place);
     }
 
-    /// The half of the score that is about guests if it runs on another node.
+    /// The guest half of the score if the guest ran on `node`.
     #[inline]
     pub(super) fn score_on(&self, node: NodeIdx) -> f64 {
         let outlook = self.search.outlook;

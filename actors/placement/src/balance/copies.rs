@@ -1,4 +1,4 @@
-//! Moves of an instance whose disks have a copy on a second node.
+//! Enumeration of the moves of a DRBD instance.
 
 use super::candidates::{Guest, Offers, Search};
 use super::keeper::Keeper;
@@ -6,27 +6,26 @@ use crate::cluster::{Move, Place};
 use crate::index::NodeIdx;
 use crate::score::Part;
 
-/// What all these moves of an instance share. The names of fields say what becomes of the two nodes
-/// that it has now.
+/// The terms that all moves of a DRBD instance share. An `Option` field is `None` if the node
+/// cannot take that role.
 pub(super) struct Copies<'a, const N: usize> {
     guest: &'a Guest<'a, N>,
     secondary: NodeIdx,
-    /// What the copy does to the primary node, and to the secondary one, when it leaves.
+    /// The effect of removing the replica from the primary node and from the secondary node.
     left: (Part<N>, Part<N>),
-    /// What becomes of the secondary node's reserved memory where the copy stays and the guest
-    /// comes.
+    /// The change in the secondary node's reserved memory if it becomes the primary node.
     relieved: Part<N>,
-    /// Faults where the guest stays and the secondary node is left.
+    /// The penalty change if the guest stays and the secondary node is replaced.
     stays: Option<i64>,
-    /// Faults where the guest goes to the secondary node, and that half of the score.
+    /// The penalty change and the guest half of the score if the secondary becomes the primary.
     promoted: Option<(i64, f64)>,
-    /// Faults of each node when it is left altogether.
+    /// The penalty change on the primary and on the secondary node if the instance leaves it.
     n_left_faults: (i64, i64),
-    /// The old primary node as a secondary one.
+    /// The old primary node in the role of the secondary.
     demoted: Option<Keeper>,
-    /// The secondary node that stays one, after it was the primary one in between.
+    /// The secondary node back in its role after it has temporarily been the primary.
     returned: Option<Keeper>,
-    /// The half of the score that is about guests if none moves.
+    /// The guest half of the score if no guest moves.
     of_guests: f64,
     leaves_primary: bool,
     passes_secondary: bool,
@@ -81,7 +80,7 @@ impl<'a, const N: usize> Copies<'a, N> {
         }
     }
 
-    /// The two nodes change their roles.
+    /// Offers the failover, which swaps the roles of the two nodes.
     pub(super) fn offer_failover(&self, offers: &mut impl Offers) {
         let Self { guest, secondary, .. } = *self;
         let Search { cluster, layout, outlook, .. } = *guest.search;
@@ -98,7 +97,7 @@ impl<'a, const N: usize> Copies<'a, N> {
         guest.offer(offers, (Move::Failover, place), (&copies, n_faults), of_guests);
     }
 
-    /// All moves that copy the disks to a node that has nothing to do with the instance.
+    /// Offers all moves that copy the disks to `node`, which the instance does not use yet.
     #[inline]
     pub(super) fn offer(&self, node: NodeIdx, offers: &mut impl Offers) {
         let Self { guest, secondary, .. } = *self;
@@ -138,7 +137,7 @@ impl<'a, const N: usize> Copies<'a, N> {
         }
     }
 
-    /// Those after which it runs there.
+    /// Offers the moves that make `node` the primary node.
     #[inline]
     fn offer_as_primary(&self, node: NodeIdx, comes: &Part<N>, offers: &mut impl Offers) {
         let Self { guest, secondary, .. } = *self;
@@ -151,7 +150,7 @@ impl<'a, const N: usize> Copies<'a, N> {
         if !goes_directly && !passes {
             return;
         }
-        // Who leaves an offline node through the secondary one may go where it should not.
+        // Leaving an offline primary by way of the secondary may exceed the target's soft limits.
         let wished = guest.comes(node, guest.force);
         let may_be_forced = guest.force_primary && !guest.force;
         let forced = || guest.comes(node, true).filter(|_| may_be_forced);

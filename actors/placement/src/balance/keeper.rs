@@ -1,25 +1,25 @@
-//! Nodes that keep a copy of an instance, and memory in case it has to run there.
+//! Memory reservation on a candidate secondary node.
 
 use super::candidates::Guest;
 use crate::cluster::{Capacity, Load};
 use crate::index::NodeIdx;
 
-/// A node that can have a copy of an instance as far as that does not depend on where it runs.
+/// A node that has passed those checks for a secondary that do not depend on the primary node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Keeper {
     unallocated_mib: i64,
     reserved_mib: i64,
-    /// What the instance needs; nothing if it is only planned.
+    /// The memory to reserve for the instance, or `i64::MIN` if the instance is forthcoming.
     own_mib: i64,
-    /// Whether it may have less memory free than it should.
+    /// Whether the node is allowed to fail N+1 afterwards.
     may_fail: bool,
-    /// Instances there with this one, if they count as faults where memory is short.
+    /// The additional penalty if the node fails N+1: its instances, including this one.
     n_instances: i64,
-    /// How many faults more count where it is not.
+    /// The penalty change if the node does not fail N+1.
     n_faults: i64,
 }
 
-/// What a node keeps, and how many faults more count then.
+/// A node's reserved memory with the new replica, and the penalty change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
     pub(super) reserved_mib: i64,
@@ -27,7 +27,7 @@ pub(super) struct Kept {
 }
 
 impl Keeper {
-    /// A node that has nothing to do with the instance yet.
+    /// Checks a node that the instance does not use yet.
     #[inline]
     pub(super) fn new<const N: usize>(
         guest: &Guest<'_, N>,
@@ -41,7 +41,7 @@ impl Keeper {
         Self::with(guest, capacity, load, (false, force), n_faults)
     }
 
-    /// One of its nodes, with the load that it has without the instance.
+    /// Checks one of the instance's current nodes. `load` must not include the instance.
     pub(super) fn again<const N: usize>(
         guest: &Guest<'_, N>,
         node: NodeIdx,
@@ -79,8 +79,8 @@ impl Keeper {
         })
     }
 
-    /// What it keeps with the copy if it keeps so much already for the node where the instance
-    /// runs; nothing if that is too much.
+    /// Computes the reservation, given the `peer_memory_mib` that the node already reserves for the
+    /// primary node. Returns `None` if the node would fail N+1 and is not allowed to.
     #[inline]
     pub(super) fn keep(&self, kept_mib: i64) -> Option<Kept> {
         let reserved_mib = self.reserved_mib.max(kept_mib.saturating_add(self.own_mib));

@@ -1,4 +1,4 @@
-//! Balancing: moves that lower the score of a group.
+//! Balancing: the search for moves that lower the score of a node group.
 
 mod candidates;
 mod copies;
@@ -13,38 +13,38 @@ pub use steepest::{Steepest, Step};
 use crate::cluster::{Cluster, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// What moves may be, and when they are worth it. The default is that of Ganeti's tools.
+/// The allowed moves and the stop criteria. The defaults are those of hbal(1).
 #[derive(Clone, Debug, PartialEq)]
 pub struct BalanceOptions {
     /// Whether disks may be copied.
     pub disk_moves: bool,
     /// Whether instances may change their primary node.
     pub instance_moves: bool,
-    /// Whether guests only migrate off nodes that are offline.
+    /// Whether the moves that also copy disks may migrate guests only off offline nodes.
     pub restricted_migration: bool,
-    /// Whether to do what should not be, if it can be.
+    /// Whether to ignore soft limits, such as policy ratios and exclusion tags.
     pub ignore_soft_errors: bool,
     /// Whether only instances with an offline node are moved.
     pub evacuate_only: bool,
-    /// What a move has to gain once the score is low.
+    /// The minimum gain per move once the score is at or below `gain_min_below`.
     pub gain_min: f64,
-    /// Below which score that counts.
+    /// The score at or below which `gain_min` applies.
     pub gain_min_below: f64,
-    /// How near to the optimum is near enough.
+    /// Balancing stops when the score is within this distance of the optimum.
     pub excess_min: f64,
-    /// Most moves.
+    /// The maximum number of moves.
     pub n_moves_max: Option<usize>,
 }
 
 impl BalanceOptions {
-    /// Whether an instance may move at all from where it is.
+    /// Whether `evacuate_only` allows an instance with this placement to move.
     pub(crate) fn wants(&self, cluster: &Cluster, instance: InstanceIdx, place: Place) -> bool {
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         !self.evacuate_only || place.nodes().take(n_nodes).any(is_offline)
     }
 
-    /// Whether this kind of move may be made from a place.
+    /// Whether the options allow this move from the placement `from`.
     pub(crate) fn allows(&self, cluster: &Cluster, from: Place, how: Move) -> bool {
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let leaves =
@@ -62,7 +62,7 @@ impl BalanceOptions {
         }
     }
 
-    /// What a score has to be below to be worth a move.
+    /// The score that a move must beat to be worthwhile.
     pub(crate) fn to_beat(&self, score: f64) -> f64 {
         if score > self.gain_min_below { score } else { score - self.gain_min }
     }

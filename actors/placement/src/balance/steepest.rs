@@ -1,4 +1,4 @@
-//! Steepest descent: always the move after which the score is lowest, as `hbal` does.
+//! Steepest descent, as in `hbal`: each step makes the move with the lowest resulting score.
 
 use super::BalanceOptions;
 use super::candidates::{Candidate, Search};
@@ -6,26 +6,26 @@ use crate::cluster::{Change, Cluster, Layout, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Finalists, Moments, Outlook, n1_optimum};
 
-/// A move that was made.
+/// One move of a balancing solution.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Step {
-    /// Who moves.
+    /// The instance that moves.
     pub instance: InstanceIdx,
-    /// How.
+    /// The kind of move and its target nodes.
     pub how: Move,
-    /// Where it was.
+    /// The placement before the move.
     pub from: Place,
-    /// Where it is then.
+    /// The placement after the move.
     pub to: Place,
-    /// The score then.
+    /// The score after the move.
     pub score: f64,
 }
 
-/// A group that is being balanced.
+/// Balances a node group one move at a time.
 #[derive(Debug)]
 pub struct Steepest<'a> {
     cluster: &'a Cluster,
-    /// Where the instances are after the moves so far.
+    /// The layout after the moves so far.
     pub layout: Layout,
     /// The balance after the moves so far.
     pub balance: Balance,
@@ -38,7 +38,7 @@ pub struct Steepest<'a> {
 }
 
 impl<'a> Steepest<'a> {
-    /// Begins with these nodes and the instances on them.
+    /// Prepares to balance `nodes` and the instances whose primary node is among them.
     #[must_use]
     pub fn new(
         cluster: &'a Cluster,
@@ -66,16 +66,16 @@ impl<'a> Steepest<'a> {
         }
     }
 
-    /// The present score.
+    /// The current score.
     #[must_use]
     pub fn score(&self) -> f64 {
         self.score
     }
 
-    /// Makes the best move; nothing if none is worth it.
+    /// Makes the best move. Returns `None` if no move is worthwhile or the move limit is reached.
     pub fn step(&mut self) -> Option<Step> {
         let is_over = self.options.n_moves_max.is_some_and(|max| self.n_moves >= max);
-        // A score that is no number is not above anything, and no move makes it one.
+        // A NaN score also ends the search, because no move can improve it.
         if is_over || self.score.partial_cmp(&self.enough) != Some(std::cmp::Ordering::Greater) {
             return None;
         }

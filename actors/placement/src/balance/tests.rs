@@ -1,4 +1,4 @@
-//! The quick search against the moves themselves, on clusters that were made up.
+//! Compares the fast move search with `Layout::attempt` on random clusters.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::dice::{Made, made};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Moments, Outlook};
 
-/// All that was offered, and what the score was said to be then.
+/// Every offered move, with its estimated score and resulting placement.
 #[derive(Default)]
 struct Heard(BTreeMap<String, (f64, Candidate, Place)>);
 

@@ -1,16 +1,15 @@
-//! Instances that come new to a layout, and those that leave it.
+//! Adding instances to a layout and removing them.
 
 use super::{Change, Cluster, Layout, Place};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 
 impl Layout {
-    /// What it would lead to if an instance that is nowhere yet came to this place. With `force`
-    /// only what cannot be is refused to its primary node; a secondary one always has to be as
-    /// wished.
+    /// Computes the change that puts a new instance at this placement. `force` ignores the soft
+    /// limits of the primary node; those of the secondary node always apply.
     ///
     /// # Errors
-    /// When it does not fit.
+    /// The [`FailMode`] of the first check that fails.
     pub fn admit(
         &self,
         cluster: &Cluster,
@@ -21,7 +20,7 @@ impl Layout {
         let demand = cluster.demand(instance);
         let node = place.primary;
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 0);
-        // Refusals are the most frequent answer, so nothing is copied before.
+        // Most calls fail, so check before copying the load.
         self.load(node).check_primary(cluster.capacity(node), demand, n_conflicts, force)?;
         let mut load = *self.load(node);
         let against = (n_conflicts, cluster.misplacement(demand, place));
@@ -35,7 +34,7 @@ impl Layout {
         Ok(Change::new(instance, place, &[(place.primary, load), (node, other)]))
     }
 
-    /// Takes an instance off its primary node, as if it had never been there. It has no secondary.
+    /// Removes an instance that has no secondary from its primary node, and returns that node.
     pub(crate) fn withdraw(&mut self, cluster: &Cluster, instance: InstanceIdx) -> NodeIdx {
         let place = self.place(instance);
         self.loads[place.primary.at()] = self.without_primary(cluster, instance);
@@ -43,7 +42,7 @@ impl Layout {
         place.primary
     }
 
-    /// Counts an instance on one more node, as if it had been made there again.
+    /// Also counts an instance on `node`, as if it had been recreated there.
     pub(crate) fn add_copy(
         &mut self,
         cluster: &Cluster,
@@ -57,7 +56,7 @@ impl Layout {
         self.residents[node.at()].add_tags(cluster.demand(instance));
     }
 
-    /// Takes the last change back, which was that an instance came.
+    /// Rolls back the last change, which must have added a new instance.
     pub(crate) fn dismiss(&mut self, cluster: &Cluster, change: &Change, before: &Self) {
         for (node, _) in change.loads() {
             self.loads[node.at()] = before.loads[node.at()];

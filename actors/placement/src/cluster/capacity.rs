@@ -1,61 +1,61 @@
-//! What a node can take.
+//! The capacity of a node.
 
 use crate::description::{Node, Policy};
 use crate::index::GroupIdx;
 use crate::score::{Lanes, units};
 use crate::tags::TagRules;
 
-/// The fixed numbers of a node.
+/// The properties of a node that do not depend on the layout.
 #[derive(Clone, Debug)]
 pub struct Capacity {
-    /// Its group.
+    /// The node group that the node belongs to.
     pub group: GroupIdx,
-    /// Whether it takes no part.
+    /// Whether the node cannot take instances: it is offline, drained or has no data.
     pub is_offline: bool,
-    /// All its memory.
+    /// Total physical memory.
     pub total_memory_mib: f64,
-    /// What of it instances can have: without its own system, and without what nothing explains.
+    /// Memory for instances: the total without the node's own memory and the missing memory.
     pub memory_mib: i64,
-    /// Memory that is used and belongs to no instance; below zero if instances use less than they
-    /// may.
+    /// Memory in use that neither the node nor an instance accounts for. Negative if instances use
+    /// less than their allocation.
     pub missing_memory_mib: i64,
-    /// All its disk space.
+    /// Total disk space.
     pub total_disk_mib: f64,
-    /// Disk space that stays free.
+    /// Disk space that must stay free.
     pub disk_reserve_mib: i64,
-    /// Its processors.
+    /// The number of logical CPUs.
     pub n_cpus: f64,
-    /// How fast they are.
+    /// CPU speed relative to a standard node, which has 1.
     pub cpu_speed: f64,
-    /// Virtual processors that the policy allows for each of them.
+    /// The vCPUs per CPU that the instance policy allows.
     pub vcpu_ratio: f64,
-    /// The same for all, rounded down.
+    /// `vcpu_ratio` times `n_cpus`, rounded down.
     pub n_vcpus_policy: i64,
-    /// The highest number of virtual processors that is not refused.
+    /// The highest vCPU count that passes the ratio check.
     pub n_vcpus_max: i64,
-    /// Its spindles.
+    /// The number of spindles.
     pub n_spindles: i64,
-    /// Weight on them that the policy allows.
+    /// The total spindle use that the instance policy allows.
     pub spindle_use_policy: f64,
-    /// The highest weight that is not refused.
+    /// `spindle_use_policy`, rounded down.
     pub spindle_use_max: i64,
-    /// Whether disks have spindles of their own.
+    /// Whether each disk gets dedicated spindles.
     pub exclusive_storage: bool,
-    /// What it fails together with.
+    /// The node's failure domains, as sorted interned tags.
     pub(crate) locations: Box<[u32]>,
     pub(crate) migration_sent: Box<[u32]>,
     pub(crate) migration_taken: Box<[u32]>,
-    /// What one unit of what an instance has counts in the score.
+    /// The factors that convert an instance's demand into the lanes of the score.
     pub(crate) units: Lanes,
 }
 
-/// The whole part of a number that comes from a file; what is beyond all integers is the largest.
+/// Rounds down. Values outside the range of `i64` saturate.
 #[expect(clippy::cast_possible_truncation, reason = "a cast of a fraction saturates")]
 pub(crate) fn whole(value: f64) -> i64 {
     value.floor() as i64
 }
 
-/// A count as a fraction; counts are far below 2^53.
+/// Converts a count or size. These are far below 2^53, so the result is exact.
 #[expect(clippy::cast_precision_loss, reason = "limits of readers keep numbers small")]
 pub(crate) fn fraction(value: i64) -> f64 {
     value as f64
@@ -96,8 +96,8 @@ impl Capacity {
     }
 }
 
-/// The highest number whose ratio is not above the limit. It is not simply the product, because the
-/// ratio is what is compared, and it is rounded.
+/// The highest vCPU count whose ratio to `n_cpus` does not exceed `ratio`. This can differ from the
+/// product, because Ganeti compares the rounded floating-point quotient.
 fn n_vcpus_max(ratio: f64, n_cpus: f64) -> i64 {
     if n_cpus <= 0.0 {
         return 0;

@@ -1,11 +1,10 @@
-//! Moves that nobody asks for whether they are wished, only whether they can be: what has to leave
-//! a node that is about to be rebooted.
+//! Moves outside the balancer's rules, for emptying nodes before a reboot and for undoing moves.
 
 use super::{Change, Cluster, Layout, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 
 impl Layout {
-    /// What it would be like if an instance were at another place, whether it fits there or not.
+    /// Computes the change that gives an instance another placement, even if it does not fit there.
     pub(crate) fn displaced(
         &self,
         cluster: &Cluster,
@@ -41,8 +40,8 @@ impl Layout {
         Change::new(instance, place, &loads[..n_loads])
     }
 
-    /// Puts an instance on another primary node, and tells how that node is put back; nothing if
-    /// it does not fit. With `force` that node may be left without what it keeps free.
+    /// Moves an instance to another primary node. Returns the change that restores that node, or
+    /// `None` if the instance does not fit. `force` ignores soft limits such as the N+1 reserve.
     pub(crate) fn carry(
         &mut self,
         cluster: &Cluster,
@@ -61,8 +60,8 @@ impl Layout {
         Some(back)
     }
 
-    /// Puts the copy of an instance on another node, and tells how that node is put back; nothing
-    /// if it does not fit.
+    /// Moves an instance's replica to another secondary node. Returns the change that restores that
+    /// node, or `None` if the replica does not fit.
     pub(crate) fn carry_copy(
         &mut self,
         cluster: &Cluster,
@@ -82,8 +81,8 @@ impl Layout {
         Some(back)
     }
 
-    /// Lets an instance change the roles of its nodes, and tells how its new primary node is put
-    /// back; nothing if it does not fit.
+    /// Swaps an instance's primary and secondary nodes. Returns the change that restores the new
+    /// primary node, or `None` if the instance does not fit.
     pub(crate) fn swap(&mut self, cluster: &Cluster, instance: InstanceIdx) -> Option<Change> {
         let old = self.place(instance);
         let demand = cluster.demand(instance);

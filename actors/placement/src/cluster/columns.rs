@@ -1,9 +1,9 @@
-//! What all nodes keep for one of them, looked up by position.
+//! Constant-time lookup of the memory that each node reserves for one primary node.
 
 use super::{Cluster, Layout};
 use crate::index::NodeIdx;
 
-/// Memory by nodes; most have none.
+/// Reserved memory in MiB, indexed by node. Most entries are zero.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Column {
     values: Vec<i64>,
@@ -30,7 +30,7 @@ impl Column {
         self.set.push(node);
     }
 
-    /// What each node keeps for this one.
+    /// Fills in the memory that each node reserves for the instances of `node`.
     pub(crate) fn fill_kept_for(&mut self, cluster: &Cluster, layout: &Layout, node: NodeIdx) {
         self.clear();
         for instance in layout.primaries(node) {

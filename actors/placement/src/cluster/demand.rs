@@ -1,34 +1,34 @@
-//! What an instance needs, wherever it is.
+//! The resources that an instance needs.
 
 use crate::description::Instance;
 use crate::tags::TagRules;
 
-/// The fixed numbers of an instance.
+/// The properties of an instance that do not depend on its placement.
 #[derive(Clone, Debug)]
 pub struct Demand {
-    /// Its memory.
+    /// The memory allocated to the instance.
     pub memory_mib: i64,
-    /// What its disks take on each node that has them.
+    /// The disk space needed on each node that holds the disks.
     pub disk_mib: i64,
-    /// Virtual processors; none if it is out of use.
+    /// The number of vCPUs, or 0 if the instance is marked offline.
     pub n_vcpus: i64,
-    /// Weight on spindles.
+    /// The `spindle_use` backend parameter, a measure of disk I/O.
     pub spindle_use: i64,
-    /// Spindles of its disks, where they are known.
+    /// The total number of spindles of the disks, if known.
     pub n_spindles: Option<i64>,
-    /// Whether it has memory on its node.
+    /// Whether the instance currently occupies memory on its primary node.
     pub uses_memory: bool,
-    /// Memory that its secondary node keeps for it.
+    /// The memory that the secondary node reserves for a failover.
     pub kept_memory_mib: i64,
-    /// Whether its disks take from what nodes report.
+    /// Whether the disks use the disk space that nodes report.
     pub is_local: bool,
-    /// Whether it has a copy of its disks on a second node.
+    /// Whether the disks are replicated to a secondary node.
     pub has_secondary: bool,
-    /// Whether it is only planned.
+    /// Whether the instance is forthcoming: it reserves resources but does not exist yet.
     pub is_forthcoming: bool,
-    /// Whether balancing may move it.
+    /// Whether balancing may move the instance.
     pub is_movable: bool,
-    /// Use of processors, memory, disks and network, in any unit.
+    /// CPU, memory, disk and network load, in arbitrary units.
     pub utilisation: [f64; 4],
     pub(crate) exclusion_tags: Box<[u32]>,
     pub(crate) desired_locations: Box<[u32]>,
@@ -58,7 +58,7 @@ impl Demand {
         }
     }
 
-    /// Whether it makes measures differ that are the same otherwise.
+    /// Whether the instance makes score lanes differ that are otherwise equal.
     pub(crate) fn is_special(&self) -> bool {
         let [cpu, memory, _, network] = self.utilisation;
         self.is_forthcoming || cpu != memory || cpu != network

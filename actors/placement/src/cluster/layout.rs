@@ -1,34 +1,34 @@
-//! Where the instances are, and what that means for the nodes.
+//! The placement of all instances and the resulting node loads.
 
 use super::peers::Peers;
 use super::{Capacity, Change, Cluster, Demand, Load, Resources, Rules};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Where an instance is.
+/// The nodes of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Where it runs.
+    /// The node that runs the guest.
     pub primary: NodeIdx,
-    /// Where a copy of its disks is.
+    /// The node that holds the DRBD replica, if any.
     pub secondary: Option<NodeIdx>,
 }
 
 impl Place {
-    /// Its nodes.
+    /// The primary node, followed by the secondary node if there is one.
     pub fn nodes(self) -> impl Iterator<Item = NodeIdx> {
         std::iter::once(self.primary).chain(self.secondary)
     }
 }
 
-/// Who is on a node. The last one has come last.
+/// The instances on a node, in the order in which they were added.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Residents {
-    /// Instances that run here; without planned ones.
+    /// The primary instances, without forthcoming ones.
     pub(crate) primaries: Vec<InstanceIdx>,
-    /// Instances with a copy here; without planned ones.
+    /// The secondary instances, without forthcoming ones.
     pub(crate) secondaries: Vec<InstanceIdx>,
     pub(crate) peers: Peers,
-    /// How many primary instances have an exclusion tag, in the order of the tags.
+    /// The number of primary instances with each exclusion tag, sorted by tag.
     tags: Vec<(u32, u32)>,
 }
 
@@ -40,7 +40,8 @@ impl Residents {
         }
     }
 
-    /// How many tags of an instance are those of more than so many instances here.
+    /// Counts the instance's exclusion tags that another instance on this node has. `n_own` is 1 if
+    /// the instance itself is on this node, and otherwise 0.
     pub(crate) fn n_conflicts(&self, demand: &Demand, n_own: u32) -> i64 {
         demand.exclusion_tags.iter().filter(|&&tag| self.n_with(tag) > n_own).count() as i64
     }
@@ -70,7 +71,7 @@ impl Residents {
     }
 }
 
-/// Where all instances of a cluster are.
+/// The placement of every instance and the load of every node.
 #[derive(Clone, Debug)]
 pub struct Layout {
     pub(crate) loads: Vec<Load>,
@@ -79,7 +80,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Where the instances were reported to be.
+    /// Builds the layout that the cluster's description reports.
     #[must_use]
     pub fn reported(cluster: &Cluster, rules: Rules) -> Self {
         let description = &cluster.description;
@@ -122,7 +123,7 @@ impl Layout {
         layout
     }
 
-    /// Counts an instance that is there already: what is free was reported with it.
+    /// Counts an existing instance. The reported free resources already account for it.
     fn settle(&mut self, cluster: &Cluster, instance: InstanceIdx) {
         let demand = cluster.demand(instance);
         let place = self.places[instance.at()];
@@ -137,45 +138,45 @@ impl Layout {
         self.enter(instance, demand, place);
     }
 
-    /// Where an instance is.
+    /// The nodes of an instance.
     #[must_use]
     pub fn place(&self, instance: InstanceIdx) -> Place {
         self.places[instance.at()]
     }
 
-    /// What is on a node.
+    /// The resources that instances use on a node.
     #[must_use]
     pub fn load(&self, node: NodeIdx) -> &Load {
         &self.loads[node.at()]
     }
 
-    /// The instances that run on a node, the last to come first. Planned ones are not among them.
+    /// The primary instances of a node, most recently added first, without forthcoming ones.
     pub fn primaries(&self, node: NodeIdx) -> impl DoubleEndedIterator<Item = InstanceIdx> + '_ {
         self.residents[node.at()].primaries.iter().rev().copied()
     }
 
-    /// The instances that a node has copies of, the last to come first.
+    /// The secondary instances of a node, most recently added first, without forthcoming ones.
     pub fn secondaries(&self, node: NodeIdx) -> impl DoubleEndedIterator<Item = InstanceIdx> + '_ {
         self.residents[node.at()].secondaries.iter().rev().copied()
     }
 
-    /// What a node keeps free for others, the most first.
+    /// The memory in MiB that a node reserves for each peer, largest first.
     pub fn peers(&self, node: NodeIdx) -> impl Iterator<Item = (NodeIdx, i64)> + '_ {
         self.residents[node.at()].peers.iter()
     }
 
-    /// What a node keeps free for another one.
+    /// The memory that `node` reserves for the instances whose primary node is `peer`.
     pub(crate) fn kept(&self, node: NodeIdx, peer: NodeIdx) -> i64 {
         self.residents[node.at()].peers.of(peer)
     }
 
-    /// Sum of what a node keeps free for each of the others.
+    /// The sum of the memory that a node reserves for each of its peers.
     #[must_use]
     pub fn kept_memory_mib(&self, node: NodeIdx) -> i64 {
         self.residents[node.at()].peers.total()
     }
 
-    /// Makes a change that was found possible here.
+    /// Applies a change that was computed for this layout.
     pub fn make(&mut self, cluster: &Cluster, change: &Change) {
         let demand = cluster.demand(change.instance);
         for (node, load) in change.loads() {

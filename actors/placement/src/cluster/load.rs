@@ -1,33 +1,33 @@
-//! What the instances on a node take of it, and whether one more fits.
+//! The load of a node, and the checks whether another instance fits.
 //!
-//! The order of the checks is Ganeti's, because failures are counted by the first that says no.
-//! What is planned for forthcoming instances is kept beside what is real.
+//! The checks run in Ganeti's order, because a failure is counted under the first check that fails.
+//! The planned load, which includes forthcoming instances, is tracked next to the real load.
 
 use super::{Capacity, Demand};
 use crate::failure::FailMode;
 
-/// Disks and processors of a node, as instances use them.
+/// The disk and CPU usage of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Resources {
     /// Free disk space.
     pub free_disk_mib: i64,
     /// Free spindles, with exclusive storage.
     pub n_free_spindles: i64,
-    /// Weight on spindles, without exclusive storage.
+    /// The total `spindle_use` of the instances, without exclusive storage.
     pub spindle_use: i64,
-    /// Virtual processors in use, those of the node's own system included.
+    /// The vCPUs in use, including those of the node's own system.
     pub n_vcpus: i64,
 }
 
 impl Resources {
-    /// Takes what the disks of an instance need.
+    /// Accounts for the disks of an instance.
     #[inline]
     pub(super) fn take_disks(&mut self, capacity: &Capacity, demand: &Demand) {
         if demand.is_local {
             self.free_disk_mib -= demand.disk_mib;
         }
         if capacity.exclusive_storage {
-            // Without a word of how many it needs, the instance must not come here.
+            // An instance with an unknown spindle count must not fit.
             self.n_free_spindles = demand.n_spindles.map_or(-1, |n| self.n_free_spindles - n);
             self.spindle_use = 0;
         } else {
@@ -36,14 +36,14 @@ impl Resources {
         }
     }
 
-    /// The same after that.
+    /// Returns a copy that also accounts for the disks of an instance.
     #[inline]
     fn with_disks(mut self, capacity: &Capacity, demand: &Demand) -> Self {
         self.take_disks(capacity, demand);
         self
     }
 
-    /// Gives it back.
+    /// Releases the disks of an instance.
     fn give_disks(&mut self, capacity: &Capacity, demand: &Demand) {
         if demand.is_local {
             self.free_disk_mib += demand.disk_mib;
@@ -57,8 +57,8 @@ impl Resources {
         }
     }
 
-    /// Whether disks that have been taken fit. Strictly: within what is kept free and what the
-    /// policy allows.
+    /// Checks that the disks accounted for so far fit. `strict` also enforces the disk reserve and
+    /// the policy's spindle ratio.
     #[inline]
     fn check_disks(
         &self,
@@ -80,45 +80,45 @@ impl Resources {
     }
 }
 
-/// All that instances take of a node.
+/// The resources that instances use on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// Memory of the instances that run on it.
+    /// The memory of the running primary instances.
     pub instance_memory_mib: i64,
-    /// Memory that it needs free, should the worst other node fail.
+    /// The memory that must stay free to take over the instances of any one peer.
     pub reserved_memory_mib: i64,
-    /// Whether it has less than that.
+    /// Whether the node lacks that reserve.
     pub fails_n1: bool,
-    /// What is real.
+    /// The usage by existing instances.
     pub real: Resources,
-    /// The same with what is planned.
+    /// The usage by existing and forthcoming instances.
     pub planned: Resources,
-    /// Free memory when all instances run, planned ones included.
+    /// The free memory if all instances ran, including forthcoming ones.
     pub planned_free_memory_mib: i64,
-    /// Sum of what its primary instances use; of disks, its secondary ones, too.
+    /// CPU, memory, disk and network load of the primary instances. The disk load also includes the
+    /// secondary instances.
     pub utilisation: [f64; 4],
-    /// Instances that run on it.
+    /// The number of primary instances.
     pub n_primaries: i64,
-    /// Instances that it has copies of.
+    /// The number of secondary instances.
     pub n_secondaries: i64,
-    /// Exclusion tags of primary instances that are there more than once, counted without the
-    /// first.
+    /// The number of exclusion tag conflicts: each use of a tag after the first counts once.
     pub n_conflicts: i64,
-    /// Sum of what counts against the places of its primary instances.
+    /// The sum of the location penalties of the primary instances.
     pub misplacement: i64,
 }
 
-/// The position of disks in what is measured of instances.
+/// The index of the disk load in `utilisation`.
 const DISK: usize = 2;
 
 impl Load {
-    /// Memory that no instance on the node has.
+    /// The memory that is not allocated to any instance.
     #[must_use]
     pub fn unallocated_memory_mib(&self, capacity: &Capacity) -> i64 {
         capacity.memory_mib - self.instance_memory_mib
     }
 
-    /// Memory that new instances could have.
+    /// The memory available to new instances, after subtracting the N+1 reserve.
     #[must_use]
     pub fn available_memory_mib(&self, capacity: &Capacity) -> i64 {
         (self.unallocated_memory_mib(capacity) - self.reserved_memory_mib).max(0)
@@ -128,7 +128,8 @@ impl Load {
         self.fails_n1 = self.unallocated_memory_mib(capacity) <= self.reserved_memory_mib;
     }
 
-    /// Takes a primary instance away. `n_conflicts` of its tags are also those of others here.
+    /// Removes a primary instance. `n_conflicts` counts its exclusion tags that other instances on
+    /// the node also have.
     pub(crate) fn remove_primary(
         &mut self,
         capacity: &Capacity,
@@ -155,7 +156,7 @@ impl Load {
         self.n_conflicts -= n_conflicts;
     }
 
-    /// Takes a secondary instance away. `reserved` is what the node then has to keep free.
+    /// Removes a secondary instance. `reserved` is the node's N+1 reserve without it, in MiB.
     pub(crate) fn remove_secondary(&mut self, capacity: &Capacity, demand: &Demand, reserved: i64) {
         if !demand.is_forthcoming {
             self.real.give_disks(capacity, demand);
@@ -167,8 +168,8 @@ impl Load {
         self.planned.give_disks(capacity, demand);
     }
 
-    /// Whether a primary instance fits, `n_conflicts` of whose tags are there already. With `force`
-    /// only what cannot be is refused; what should not be is not.
+    /// Checks whether a primary instance fits. `n_conflicts` counts its exclusion tags that are
+    /// already on the node. `force` ignores the soft limits.
     #[inline]
     pub(crate) fn check_primary(
         &self,
@@ -216,7 +217,7 @@ impl Load {
         }
     }
 
-    /// How many faults more an online node has with a primary instance.
+    /// The change in an online node's penalties if it gets this primary instance.
     #[inline]
     pub(crate) fn new_faults_with(
         &self,
@@ -235,7 +236,7 @@ impl Load {
         of_tags + n_failing - if self.fails_n1 { n_instances } else { 0 }
     }
 
-    /// Counts a primary instance, whether it fits or not.
+    /// Adds a primary instance without checking that it fits.
     pub(crate) fn put_primary(
         &mut self,
         capacity: &Capacity,
@@ -264,7 +265,7 @@ impl Load {
     /// Adds a primary instance.
     ///
     /// # Errors
-    /// When it does not fit.
+    /// The [`FailMode`] of the first check that fails.
     pub(crate) fn add_primary(
         &mut self,
         capacity: &Capacity,
@@ -277,8 +278,9 @@ impl Load {
         Ok(())
     }
 
-    /// Whether a secondary instance fits; `peer_memory` is what the node keeps for its primary node
-    /// from then on. `disks_are_there` is for the node that an instance has just left.
+    /// Checks whether a secondary instance fits. `peer_memory` is what the node would then reserve
+    /// for the instance's primary node, in MiB. `has_disks` allows a full disk, for a failover that
+    /// leaves the disks where they are. `force` ignores the soft limits.
     #[inline]
     pub(crate) fn check_secondary(
         &self,
@@ -307,7 +309,7 @@ impl Load {
         if kept >= self.planned_free_memory_mib { Err(FailMode::Mem) } else { Ok(()) }
     }
 
-    /// Counts a secondary instance, whether it fits or not.
+    /// Adds a secondary instance without checking that it fits.
     pub(crate) fn put_secondary(&mut self, capacity: &Capacity, demand: &Demand, peer_memory: i64) {
         self.planned.take_disks(capacity, demand);
         if !demand.is_forthcoming {
@@ -322,7 +324,7 @@ impl Load {
     /// Adds a secondary instance.
     ///
     /// # Errors
-    /// When it does not fit.
+    /// The [`FailMode`] of the first check that fails.
     pub(crate) fn add_secondary(
         &mut self,
         capacity: &Capacity,

@@ -1,8 +1,7 @@
-//! A cluster prepared for computing: numbers in place of texts, one element for each node and
-//! instance.
+//! The cluster model that the algorithms work on, with indices and interned tags instead of names.
 //!
-//! A [`Cluster`] does not change while something is computed, so that threads can share it. Where
-//! the instances are, and what that means for the nodes, is a [`Layout`].
+//! A [`Cluster`] does not change during a search, so threads can share it. A [`Layout`] holds what
+//! does change: the placement of the instances and the load of the nodes.
 
 mod admission;
 mod capacity;
@@ -33,51 +32,50 @@ use crate::failure::FailMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 use crate::tags::{TagRules, n_common};
 
-/// From which state of a node it is told at the start whether it could take over the guests of
-/// another one.
+/// The rule that decides whether a node passes N+1 in the initial layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rules {
-    /// As Ganeti 3.0 does: by the memory that the node says is free, although its guests may still
-    /// use some of that. Nodes that no move touches keep that answer.
+    /// As in Ganeti 3.0: use the free memory that the node reports, although its guests may still
+    /// claim some of it. The result stands until a move touches the node.
     V30,
-    /// As Ganeti 3.1 does: by the memory that no instance has been promised.
+    /// As in Ganeti 3.1: use the memory that is not allocated to any instance.
     #[default]
     V31,
 }
 
-/// What does not change while something is computed.
+/// The capacities of the nodes and the demands of the instances.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// As it was reported, with what options changed.
+    /// The reported cluster, with the preparation options applied.
     pub description: Description,
     capacities: Vec<Capacity>,
     demands: Vec<Demand>,
-    /// What was measured of the processors of each node; instances have their share of it.
+    /// The measured CPU load of each node, which is also distributed among its instances.
     cpu_loads: Option<Vec<f64>>,
-    /// How many instances are planned, or use more of one thing than of another.
+    /// The number of instances that are forthcoming or whose CPU, memory and network loads differ.
     n_special: usize,
     tags: TagRules,
 }
 
 impl Cluster {
-    /// What a node can take.
+    /// The capacity of a node.
     #[must_use]
     pub fn capacity(&self, node: NodeIdx) -> &Capacity {
         &self.capacities[node.at()]
     }
 
-    /// What an instance needs.
+    /// The resources that an instance needs.
     #[must_use]
     pub fn demand(&self, instance: InstanceIdx) -> &Demand {
         &self.demands[instance.at()]
     }
 
-    /// All nodes.
+    /// The indices of all nodes, including offline ones.
     pub fn nodes(&self) -> impl DoubleEndedIterator<Item = NodeIdx> + ExactSizeIterator + use<> {
         (0..self.capacities.len()).map(NodeIdx::of)
     }
 
-    /// All instances.
+    /// The indices of all instances, including forthcoming ones.
     pub fn instances(
         &self,
     ) -> impl DoubleEndedIterator<Item = InstanceIdx> + ExactSizeIterator + use<> {
@@ -90,7 +88,7 @@ impl Cluster {
         self.nodes().filter(|&node| self.capacity(node).group == group).collect()
     }
 
-    /// Takes in one more instance, which is nowhere yet.
+    /// Adds an instance. It has no placement until a [`Layout`] admits it.
     pub fn add_instance(&mut self, instance: Instance) -> InstanceIdx {
         let idx = InstanceIdx::of(self.demands.len());
         let demand = Demand::new(&instance, &mut self.tags);
@@ -100,46 +98,47 @@ impl Cluster {
         idx
     }
 
-    /// Leaves an instance where it is.
+    /// Excludes an instance from balancing.
     pub fn pin(&mut self, instance: InstanceIdx) {
         self.demands[instance.at()].is_movable = false;
     }
 
-    /// Switches a node on or off.
+    /// Marks a node offline or online.
     pub fn set_offline(&mut self, node: NodeIdx, offline: bool) {
         self.capacities[node.at()].is_offline = offline;
         self.description.nodes[node.at()].is_offline = offline;
     }
 
-    /// Forgets the instance that was taken in last.
+    /// Removes the most recently added instance.
     pub(crate) fn remove_last_instance(&mut self) {
         let last = self.demands.pop();
         self.n_special -= usize::from(last.is_some_and(|demand| demand.is_special()));
         self.description.instances.pop();
     }
 
-    /// Whether any node can run an instance, because all of them see its disks.
+    /// Whether any node can run the instance, because all nodes can access its disks.
     #[must_use]
     pub fn is_everywhere(&self, instance: InstanceIdx) -> bool {
         self.description.instance(instance).template.mirroring() == Mirroring::External
     }
 
-    /// Whether the policy of a node's group allows an instance there.
+    /// Checks an instance against the instance policy of a node's group.
     ///
     /// # Errors
-    /// What of it is not allowed.
+    /// The [`FailMode`] of the resource that violates the policy.
     pub fn check_policy(&self, instance: InstanceIdx, node: NodeIdx) -> Result<(), FailMode> {
         let capacity = self.capacity(node);
         let policy = &self.description.groups[capacity.group.at()].policy;
         policy.check(self.description.instance(instance), capacity.exclusive_storage)
     }
 
-    /// Whether nothing is planned, and instances use as much of each thing as far as is known.
+    /// Whether the score needs only the first lanes of each half: no instance is forthcoming, and
+    /// each has equal CPU, memory and network loads.
     pub(crate) fn is_plain(&self) -> bool {
         self.n_special == 0
     }
 
-    /// Whether nodes use more of their processors than their instances do.
+    /// Whether CPU loads were measured per node, so that they are not just the sum over instances.
     pub(crate) fn has_cpu_loads(&self) -> bool {
         self.cpu_loads.is_some()
     }
@@ -149,12 +148,12 @@ impl Cluster {
         n_common(&self.capacity(a).locations, &self.capacity(b).locations)
     }
 
-    /// What counts against an instance on these nodes: failure domains that both share, and wishes
-    /// that the first does not fulfil.
+    /// The location penalty of a placement: the failure domains that both nodes share, plus the
+    /// desired locations that the primary node lacks.
     #[inline]
     pub(crate) fn misplacement(&self, demand: &Demand, place: Place) -> i64 {
         let capacity = self.capacity(place.primary);
-        // Most clusters know no failure domains.
+        // Most clusters define no failure domains.
         if capacity.locations.is_empty() && demand.desired_locations.is_empty() {
             return 0;
         }

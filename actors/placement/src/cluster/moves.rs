@@ -1,37 +1,37 @@
-//! Moves of an instance, and whether they are possible.
+//! Instance moves and their feasibility checks.
 //!
-//! A move is a sequence of what Ganeti can do: fail over to the secondary node, replace the
-//! secondary node, migrate to any node. All of it is checked, the state in between included.
+//! A move is a sequence of Ganeti operations: failover to the secondary node, replacement of the
+//! secondary node, or migration to any node. The intermediate states are checked too.
 
 use super::{Cluster, Demand, Layout, Load, Place};
 use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// One move. The letters are those of `hbal`.
+/// A move of one instance. The notation is that of hbal(1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Move {
-    /// `f`: primary and secondary change their roles.
+    /// `f`: the primary and the secondary swap roles.
     Failover,
-    /// `fa:n`: to any node, with disks that are everywhere.
+    /// `fa:n`: a new primary, for an instance on shared storage.
     FailoverToAny(NodeIdx),
-    /// `f r:n f`: to another node; the secondary stays.
+    /// `f r:n f`: a new primary; the secondary stays.
     ReplacePrimary(NodeIdx),
-    /// `r:n`: another secondary.
+    /// `r:n`: a new secondary.
     ReplaceSecondary(NodeIdx),
-    /// `r:n f`: to another node; the old one becomes the secondary.
+    /// `r:n f`: a new primary; the old primary becomes the secondary.
     ReplaceAndFailover(NodeIdx),
-    /// `f r:n`: to the secondary, and another one takes its place.
+    /// `f r:n`: the secondary becomes the primary, and a new secondary is added.
     FailoverAndReplace(NodeIdx),
-    /// `r:a f r:b`: to two other nodes. `hbal` does not know this one.
+    /// `r:a f r:b`: a new primary and a new secondary. Ganeti's `hbal` does not have this move.
     ReplaceBoth(NodeIdx, NodeIdx),
 }
 
-/// What a possible move leads to.
+/// The result of a feasible move or allocation, ready to be applied to a [`Layout`].
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
-    /// Who moves.
+    /// The instance that is moved or added.
     pub instance: InstanceIdx,
-    /// Where it is then.
+    /// The instance's nodes after the change.
     pub place: Place,
     loads: [(NodeIdx, Load); 4],
     n_loads: usize,
@@ -44,13 +44,13 @@ impl Change {
         Self { instance, place, loads: all, n_loads: loads.len() }
     }
 
-    /// The nodes that are touched, and what is on them then.
+    /// The affected nodes and their loads after the change.
     pub fn loads(&self) -> impl Iterator<Item = (NodeIdx, Load)> + '_ {
         self.loads[..self.n_loads].iter().copied()
     }
 }
 
-/// What one move is about: an instance with its nodes.
+/// Evaluates the moves of one instance.
 struct Mover<'a> {
     cluster: &'a Cluster,
     layout: &'a Layout,
@@ -61,7 +61,7 @@ struct Mover<'a> {
 }
 
 impl Layout {
-    /// The primary node of an instance without it.
+    /// The load of an instance's primary node without that instance.
     pub(super) fn without_primary(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
         let demand = cluster.demand(instance);
         let place = self.place(instance);
@@ -73,7 +73,7 @@ impl Layout {
         load
     }
 
-    /// The secondary node of an instance without it.
+    /// The load of an instance's secondary node without that instance.
     pub(crate) fn without_secondary(
         &self,
         cluster: &Cluster,
@@ -89,11 +89,12 @@ impl Layout {
         load
     }
 
-    /// What a move would lead to. With `force`, and where an instance leaves a node that is
-    /// offline, only what cannot be is refused.
+    /// Computes the change that a move would cause. Soft limits are ignored with `force`, and when
+    /// the instance leaves an offline node.
     ///
     /// # Errors
-    /// When it is not possible.
+    /// The [`FailMode`] of the first check that fails, or [`FailMode::Internal`] if the move needs
+    /// a secondary node and the instance has none.
     pub fn attempt(
         &self,
         cluster: &Cluster,
@@ -132,24 +133,24 @@ impl Mover<'_> {
         self.cluster.misplacement(self.demand, Place { primary, secondary })
     }
 
-    /// The old primary node without the instance.
+    /// The load of the old primary node without the instance.
     fn left_primary(&self) -> Load {
         self.layout.without_primary(self.cluster, self.instance)
     }
 
-    /// The old secondary node without the instance.
+    /// The load of the old secondary node without the instance.
     fn left_secondary(&self, node: NodeIdx) -> Load {
         self.layout.without_secondary(self.cluster, self.instance, node)
     }
 
-    /// A node with the instance as a primary one.
+    /// Adds the instance as a primary to `load`, which is the load of `node`.
     fn as_primary(
         &self,
         (node, mut load): (NodeIdx, Load),
         secondary: Option<NodeIdx>,
         force: bool,
     ) -> Result<Load, FailMode> {
-        // On its old node its own tags are in the way of nobody.
+        // On its old node, the instance must not conflict with its own tags.
         let n_own = u32::from(node == self.old.primary);
         let n_conflicts = self.layout.residents[node.at()].n_conflicts(self.demand, n_own);
         let against = (n_conflicts, self.misplacement(node, secondary));
@@ -157,7 +158,7 @@ impl Mover<'_> {
         Ok(load)
     }
 
-    /// A node with the instance as a secondary one.
+    /// Adds the instance as a secondary to `load`, which is the load of `node`.
     fn as_secondary(
         &self,
         (node, mut load): (NodeIdx, Load),
@@ -201,7 +202,7 @@ impl Mover<'_> {
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, secondary)?;
         self.check_migration(secondary, node)?;
-        // It runs on its secondary node while its disks are copied to the new one.
+        // The guest runs on the secondary node while its disks are copied to the new node.
         let left = self.left_secondary(secondary);
         let mut between = self.as_primary((secondary, left), Some(node), force)?;
         let n_conflicts = self.layout.residents[secondary.at()].n_conflicts(self.demand, 0);
@@ -257,8 +258,8 @@ impl Mover<'_> {
         let old = self.old.primary;
         let force = self.is_offline(old) || self.is_offline(secondary) || self.force;
         self.check_migration(old, node)?;
-        // The disks are copied to the new primary node first, and the old one keeps its copy until
-        // the new secondary one has one.
+        // The new primary first serves as the secondary. After the failover, the old primary
+        // serves as the secondary until the new secondary has a replica.
         let target = (node, *self.layout.load(node));
         self.as_secondary(target, old, (false, force))?;
         let primary = self.as_primary(target, Some(other), force)?;

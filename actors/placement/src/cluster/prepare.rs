@@ -1,4 +1,4 @@
-//! From what was reported to what is computed with.
+//! Construction of a [`Cluster`] from a [`Description`].
 
 use std::collections::BTreeMap;
 
@@ -8,50 +8,51 @@ use crate::description::{Description, NameError, find_name};
 use crate::monitoring::CpuLoads;
 use crate::tags::TagRules;
 
-/// How much instances use of processors, memory, disks and network, by their names.
+/// The CPU, memory, disk and network load of instances, by instance name.
 pub type Utilisation = BTreeMap<String, [f64; 4]>;
 
-/// What changes how a cluster is seen. The default is as reported.
+/// Options that adjust the reported cluster. The default changes nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Preparation {
-    /// More prefixes of exclusion tags, without their colon.
+    /// Additional prefixes of exclusion tags, without the colon.
     pub exclusion_tags: Vec<String>,
-    /// Only these instances are moved, if there are any.
+    /// If not empty, only these instances may move.
     pub selected: Vec<String>,
-    /// These are not.
+    /// Instances that must not move.
     pub excluded: Vec<String>,
-    /// These nodes are taken for offline.
+    /// Nodes to treat as offline.
     pub offline: Vec<String>,
-    /// Another highest ratio of virtual processors.
+    /// Overrides the vCPU ratio of the instance policies.
     pub vcpu_ratio: Option<f64>,
-    /// The part of a node's disk space that stays free.
+    /// The fraction of each node's disk space that must stay free.
     pub disk_reserve_ratio: f64,
-    /// What instances use; without it, all the same.
+    /// The load of instances. An instance that is not listed has a load of 1 in each resource.
     pub utilisation: Utilisation,
-    /// What was measured of processors; it counts in place of what instances use of them.
+    /// Measured CPU loads. They replace the CPU load in `utilisation`.
     pub cpu_loads: CpuLoads,
-    /// Takes no instance to use anything.
+    /// Sets the load of all instances to zero.
     pub ignore_utilisation: bool,
-    /// What the system of a KVM node uses, in place of what was reported; 0 is as reported.
+    /// Overrides the memory of a KVM node's own system. 0 keeps the reported value.
     pub kvm_node_memory_mib: i64,
 }
 
-/// A wish that names what is not there.
+/// The options name an instance or node that is unknown or ambiguous.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrepareError {
-    /// Instances.
+    /// Names in `selected` or `excluded`.
     #[error("Unknown instance(s): {0:?}")]
     Instances(Vec<String>),
-    /// Nodes.
+    /// Names in `offline`.
     #[error("wrong node name(s) set as offline: {}", .0.join(","))]
     Nodes(Vec<String>),
 }
 
 impl Cluster {
-    /// Prepares what was reported.
+    /// Builds the cluster from its description.
     ///
     /// # Errors
-    /// When the preparation names what is not there.
+    /// [`PrepareError::Instances`] or [`PrepareError::Nodes`] if a name in the options is unknown
+    /// or ambiguous.
     pub fn new(
         mut description: Description,
         preparation: &Preparation,
@@ -85,7 +86,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Compares what nodes say is free with what instances have. What is missing no instance gets.
+    /// Compares each node's reported free memory with the memory of its instances. Memory that is
+    /// missing is not available to instances.
     fn explain_memory(&mut self) {
         let mut used = vec![0; self.capacities.len()];
         for instance in &self.description.instances {
@@ -102,8 +104,8 @@ impl Cluster {
         }
     }
 
-    /// Nodes with memory or disk space that nothing explains: that of no instance and not free. The
-    /// last one first, in the words of Ganeti's tools.
+    /// Returns a warning for each node with memory or disk space that is neither free nor used by
+    /// an instance. The wording and the reverse node order are Ganeti's.
     #[must_use]
     pub fn inconsistencies(&self) -> Vec<String> {
         const MEMORY_MIB: i64 = 512;
@@ -173,8 +175,8 @@ fn switch_off(description: &mut Description, offline: &[String]) -> Result<(), P
     if unknown.is_empty() { Ok(()) } else { Err(PrepareError::Nodes(unknown)) }
 }
 
-/// Lets instances have what was measured of them, or their share of what was measured of their
-/// nodes, and gives that of the nodes.
+/// Sets each instance's CPU load to its measured load, or to its share of its node's measured load.
+/// Returns the node loads if they were measured.
 fn share_cpu_loads(
     description: &Description,
     measured: &CpuLoads,

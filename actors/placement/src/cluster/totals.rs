@@ -1,37 +1,37 @@
-//! What all nodes have together.
+//! Resource totals over a set of nodes.
 
 use super::{Cluster, Layout, fraction, whole};
 use crate::index::NodeIdx;
 use crate::score::Balance;
 
-/// Sums over nodes, offline ones included.
+/// Sums over a set of nodes, including offline ones.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Totals {
-    /// Memory.
+    /// Total physical memory.
     pub memory_mib: f64,
-    /// Disk space.
+    /// Total disk space.
     pub disk_mib: f64,
-    /// Processors.
+    /// The number of logical CPUs.
     pub n_cpus: f64,
-    /// Spindles.
+    /// The number of spindles, free or used.
     pub n_spindles: f64,
-    /// Virtual processors that policies allow.
+    /// The number of vCPUs that the instance policies allow.
     pub n_vcpus_policy: i64,
-    /// Memory that no instance has.
+    /// Memory that is not allocated to any instance.
     pub free_memory_mib: i64,
-    /// What of it is not kept for other nodes.
+    /// Free memory without the N+1 reserves.
     pub available_memory_mib: i64,
-    /// The most of that on one node.
+    /// The largest available memory on a single node.
     pub available_memory_max_mib: i64,
-    /// Memory of instances.
+    /// Memory of running instances.
     pub instance_memory_mib: i64,
-    /// Memory of the nodes' own systems, and what nothing explains.
+    /// Memory of the nodes' own systems, plus memory that is unaccounted for.
     pub other_memory_mib: i64,
     /// Free disk space.
     pub free_disk_mib: i64,
-    /// What of it may be used.
+    /// Free disk space without the disk reserves.
     pub available_disk_mib: i64,
-    /// The most of that on one node.
+    /// The largest available disk space on a single node.
     pub available_disk_max_mib: i64,
     /// Disk space in use.
     pub used_disk_mib: i64,
@@ -39,18 +39,18 @@ pub struct Totals {
     pub n_free_spindles: i64,
     /// Spindles in use.
     pub n_used_spindles: i64,
-    /// Virtual processors in use.
+    /// The number of vCPUs in use.
     pub n_vcpus: i64,
-    /// The same as processors, by the ratios of policies.
+    /// The vCPUs in use, converted to physical CPUs by each node's vCPU ratio.
     pub n_cpus_used: f64,
-    /// Instances.
+    /// The number of primary instances.
     pub n_instances: i64,
-    /// The score.
+    /// The cluster score of these nodes.
     pub score: f64,
 }
 
 impl Totals {
-    /// Sums up nodes.
+    /// Computes the totals for `nodes`.
     #[must_use]
     pub fn of(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
         let mut totals =
@@ -84,48 +84,49 @@ impl Totals {
         totals
     }
 
-    /// The part of the memory that instances have.
+    /// The fraction of memory that instances use.
     #[must_use]
     pub fn memory_use(&self) -> f64 {
         fraction(self.instance_memory_mib) / self.memory_mib
     }
 
-    /// The part of the disk space in use.
+    /// The fraction of disk space in use.
     #[must_use]
     pub fn disk_use(&self) -> f64 {
         fraction(self.used_disk_mib) / self.disk_mib
     }
 
-    /// The part of the allowed virtual processors in use.
+    /// The fraction of the allowed vCPUs in use.
     #[must_use]
     pub fn vcpu_use(&self) -> f64 {
         fraction(self.n_vcpus) / fraction(self.n_vcpus_policy)
     }
 
-    /// The part of the spindles in use.
+    /// The fraction of spindles in use.
     #[must_use]
     pub fn spindle_use(&self) -> f64 {
         fraction(self.n_used_spindles) / self.n_spindles
     }
 }
 
-/// Amounts of what nodes have.
+/// An amount of each resource, for the capacity report of `hspace`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Used {
-    /// Virtual processors.
+    /// The number of vCPUs.
     pub n_vcpus: i64,
-    /// The same as processors.
+    /// The vCPUs converted to physical CPUs.
     pub n_cpus: f64,
-    /// Memory.
+    /// The amount of memory.
     pub memory_mib: i64,
-    /// Disk space.
+    /// The amount of disk space.
     pub disk_mib: i64,
-    /// Spindles.
+    /// The number of spindles.
     pub n_spindles: i64,
 }
 
 impl Used {
-    /// What was in use at the start, what more is at the end, and what is left that nobody can use.
+    /// Returns the resources in use at `start`, those allocated between `start` and `end`, and the
+    /// unusable remainder.
     #[must_use]
     pub fn between(start: &Totals, end: &Totals) -> [Self; 3] {
         let used = |totals: &Totals| Self {

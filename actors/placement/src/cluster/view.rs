@@ -1,23 +1,23 @@
-//! What people ask of a cluster.
+//! Queries on a cluster for reports and tables.
 
 use super::{Capacity, Cluster, Layout, Load};
 use crate::description::{Description, common_suffix};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{free_disk, free_memory};
 
-/// Parts of a node, as tables show them.
+/// A node's resource ratios, as shown in node tables.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Ratios {
-    /// Memory that no instance has.
+    /// The fraction of memory that is not allocated to any instance.
     pub free_memory: f64,
-    /// Free disk space, or free spindles with exclusive storage.
+    /// The free fraction of disk space, or of spindles with exclusive storage.
     pub free_disk: f64,
-    /// Virtual processors for each processor.
+    /// The number of vCPUs per CPU.
     pub vcpus: f64,
 }
 
 impl Load {
-    /// The load beside what the node has.
+    /// The load relative to the node's capacity.
     #[must_use]
     pub fn ratios(&self, capacity: &Capacity) -> Ratios {
         Ratios {
@@ -29,7 +29,7 @@ impl Load {
 }
 
 impl Cluster {
-    /// The end that the names of all nodes and instances have in common, from a dot on.
+    /// The domain suffix that all node and instance names share, including its leading dot.
     #[must_use]
     pub fn common_suffix(&self) -> String {
         let nodes = self.description.nodes.iter().map(|node| node.name.as_str());
@@ -46,8 +46,7 @@ impl Cluster {
         })
     }
 
-    /// Online nodes that could not take over from the worst other one, and the instances that have
-    /// something to do with them.
+    /// The online nodes that fail N+1, and their primary and secondary instances.
     #[must_use]
     pub fn failing_n1(
         &self,
@@ -63,7 +62,7 @@ impl Cluster {
         (nodes, instances)
     }
 
-    /// Whether a node has more on it than its policy allows.
+    /// Whether a node exceeds the spindle ratio or the vCPU ratio of its policy.
     #[must_use]
     pub fn violates(&self, layout: &Layout, node: NodeIdx) -> bool {
         let capacity = self.capacity(node);
@@ -71,7 +70,7 @@ impl Cluster {
         load.real.spindle_use > capacity.spindle_use_max || load.real.n_vcpus > capacity.n_vcpus_max
     }
 
-    /// The exclusion tags of the instances on a node, and how many have each.
+    /// The exclusion tags of a node's primary instances, each with its number of instances.
     #[must_use]
     pub fn exclusion_tags(&self, layout: &Layout, node: NodeIdx) -> Vec<(String, u32)> {
         let mut tags = Vec::new();
@@ -82,8 +81,8 @@ impl Cluster {
         tags
     }
 
-    /// The cluster with its instances where they are in a layout. Only some nodes may be wanted:
-    /// then with the instances on them, and the nodes that have copies of those.
+    /// Describes the cluster with the placements in `layout`. If `selected` is set, the result has
+    /// only those nodes, their primary instances, and the secondary nodes of these instances.
     #[must_use]
     pub fn describe(&self, layout: &Layout, wanted: Option<&[NodeIdx]>) -> Description {
         let mut description = self.description.clone();
@@ -102,7 +101,7 @@ impl Cluster {
         description.instances.retain(|instance| is_wanted[instance.primary.at()]);
         let copies = description.instances.iter().filter_map(|instance| instance.secondary);
         copies.for_each(|node| is_kept[node.at()] = true);
-        // Nodes have new positions, those before them that are left out not counted.
+        // Renumber the nodes that remain.
         let mut n_before = 0;
         let position = |kept: &bool| {
             n_before += usize::from(*kept);

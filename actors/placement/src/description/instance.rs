@@ -1,33 +1,33 @@
-//! Instances as they were reported.
+//! The description of an instance.
 
 use super::DiskTemplate;
 use crate::index::NodeIdx;
 
-/// What an instance does, seen beside what it should do.
+/// The status of an instance, which combines its admin state and its actual state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceStatus {
     /// Stopped by an administrator.
     AdminDown,
-    /// Out of use: it takes no processors and cannot be started.
+    /// Marked offline. The instance uses no vCPUs and cannot be started.
     AdminOffline,
-    /// Stopped, and should run.
+    /// Stopped, but should be running.
     ErrorDown,
-    /// Runs, and should not.
+    /// Running, but should be stopped.
     ErrorUp,
-    /// Its node does not answer.
+    /// The primary node does not answer.
     NodeDown,
-    /// Its node is offline.
+    /// The primary node is offline.
     NodeOffline,
-    /// Runs.
+    /// Running, as intended.
     Running,
-    /// Stopped by its user.
+    /// Shut down from inside the guest.
     UserDown,
-    /// Runs on another node than it should.
+    /// Running on a node other than its primary.
     WrongNode,
 }
 
 impl InstanceStatus {
-    /// All of them.
+    /// Every status.
     pub const ALL: [Self; 9] = [
         Self::AdminDown,
         Self::AdminOffline,
@@ -40,7 +40,7 @@ impl InstanceStatus {
         Self::WrongNode,
     ];
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -56,78 +56,78 @@ impl InstanceStatus {
         }
     }
 
-    /// The status of this name.
+    /// Parses Ganeti's name for a status.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.as_str() == name)
     }
 
-    /// Whether it has memory on its node. Of nodes that do not answer that is assumed.
+    /// Whether the instance occupies memory. This is assumed if its node does not answer.
     #[must_use]
     pub fn uses_memory(self) -> bool {
         !matches!(self, Self::AdminDown | Self::AdminOffline | Self::ErrorDown | Self::UserDown)
     }
 
-    /// Whether it runs, so that it is migrated and not failed over.
+    /// Whether the guest is running, so that a move is a migration rather than a failover.
     #[must_use]
     pub fn is_running(self) -> bool {
         matches!(self, Self::Running | Self::ErrorUp)
     }
 }
 
-/// A disk.
+/// A disk of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// Its size.
+    /// The size that the guest sees.
     pub size_mib: i64,
-    /// Its spindles, with exclusive storage.
+    /// The number of dedicated spindles, with exclusive storage.
     pub n_spindles: Option<i64>,
 }
 
-/// An instance.
+/// An instance as it was reported.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Instance {
-    /// Its full name.
+    /// The fully qualified name.
     pub name: String,
-    /// Its memory.
+    /// The memory allocated to the instance.
     pub memory_mib: i64,
-    /// What all its disks take on a node.
+    /// The space that all disks together take on one node.
     pub disk_mib: i64,
-    /// Its disks.
+    /// The individual disks, which the instance policy checks.
     pub disks: Vec<Disk>,
-    /// Virtual processors.
+    /// The number of vCPUs.
     pub n_vcpus: i64,
-    /// What it does.
+    /// The combined admin and actual state.
     pub status: InstanceStatus,
-    /// Whether tools may move it by themselves, and its secondary keeps memory for it.
+    /// Whether balancing may move the instance and its secondary node reserves memory for it.
     pub auto_balance: bool,
-    /// Whether it has to stay where it is now: its guest runs and cannot migrate, or its node does
-    /// not answer.
+    /// Whether the instance must stay in place, because its running guest cannot migrate or its
+    /// node does not answer.
     pub is_pinned: bool,
-    /// The node where it runs.
+    /// The node that runs the guest.
     pub primary: NodeIdx,
-    /// The node that has a copy of its disks.
+    /// The node that holds the DRBD replica, if any.
     pub secondary: Option<NodeIdx>,
-    /// On what its disks are.
+    /// The storage type of the disks.
     pub template: DiskTemplate,
-    /// Its tags.
+    /// All tags. Some are exclusion tags or desired locations ([`crate::tags`]).
     pub tags: Vec<String>,
-    /// Weight on the spindles of a node.
+    /// The `spindle_use` backend parameter, a measure of disk I/O.
     pub spindle_use: i64,
-    /// UUIDs of the networks of its interfaces.
+    /// The UUIDs of the networks that the NICs use.
     pub networks: Vec<String>,
-    /// Whether it is only planned.
+    /// Whether the instance is forthcoming: it reserves resources but does not exist yet.
     pub is_forthcoming: bool,
 }
 
 impl Instance {
-    /// The spindles of all disks; nothing if those of one are not known.
+    /// The total number of spindles, or `None` if it is unknown for any disk.
     #[must_use]
     pub fn spindles(&self) -> Option<i64> {
         self.disks.iter().map(|disk| disk.n_spindles).sum()
     }
 
-    /// Whether it has memory on its node.
+    /// Whether the instance occupies memory on its primary node.
     #[must_use]
     pub fn uses_memory(&self) -> bool {
         !self.is_forthcoming && self.status.uses_memory()

@@ -1,20 +1,21 @@
-//! Names as people type them: whole, or up to one of their dots.
+//! Lookup of names, which may be abbreviated at a dot.
 
-/// A name that is not one thing's.
+/// A name does not identify exactly one object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Nothing has it.
+    /// No name matches.
     #[error("unknown name '{0}'")]
     Unknown(String),
-    /// Several begin with it.
+    /// Several names start with this abbreviation.
     #[error("ambiguous name '{0}'")]
     Ambiguous(String),
 }
 
-/// The position of the name that is meant: the very same, or the only one that goes on with a dot.
+/// Returns the index of the name that equals `query`, or else of the only name that starts with
+/// `query` and a dot.
 ///
 /// # Errors
-/// When there is none, or are several.
+/// [`NameError::Unknown`] if no name matches, [`NameError::Ambiguous`] if several do.
 pub fn find_name<'a>(
     names: impl Iterator<Item = &'a str> + Clone,
     typed: &str,
@@ -31,15 +32,14 @@ pub fn find_name<'a>(
     }
 }
 
-/// The longest end that all names have in common and that begins with a dot; it is left out where
-/// names are shown.
+/// The longest common suffix of `names` that starts with a dot. Reports omit it from names.
 #[must_use]
 pub fn common_suffix<'a>(mut names: impl Iterator<Item = &'a str>) -> &'a str {
     let Some(first) = names.next() else { return "" };
     let mut common = first;
     for name in names {
         let same = common.bytes().rev().zip(name.bytes().rev()).take_while(|(a, b)| a == b);
-        // Texts that end alike may differ within a character; a dot is never within one.
+        // The common bytes may start inside a UTF-8 character, but a dot is always a boundary.
         let start = common.len() - same.count();
         let Some(dot) = common.as_bytes()[start..].iter().position(|&byte| byte == b'.') else {
             return "";

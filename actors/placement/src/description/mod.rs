@@ -1,8 +1,7 @@
-//! What is known of a cluster before anything is computed: groups, nodes, instances, tags,
-//! policies.
+//! The input data: a cluster's groups, nodes, instances, tags and policies.
 //!
-//! Every back-end makes a [`Description`], and a file is one written down. Nothing in it is
-//! derived.
+//! Every backend produces a [`Description`], and the text format stores one. It contains no derived
+//! values.
 
 mod instance;
 mod lookup;
@@ -22,20 +21,20 @@ use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 /// A cluster as it was reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Description {
-    /// Groups of nodes.
+    /// The node groups, indexed by [`GroupIdx`].
     pub groups: Vec<Group>,
-    /// Nodes; their order decides between equals.
+    /// The nodes, indexed by [`NodeIdx`]. Their order breaks ties.
     pub nodes: Vec<Node>,
-    /// Instances; their order decides between equals.
+    /// The instances, indexed by [`InstanceIdx`]. Their order breaks ties.
     pub instances: Vec<Instance>,
-    /// Tags of the cluster; some of them are rules ([`crate::tags`]).
+    /// The cluster tags. Some of them define placement rules ([`crate::tags`]).
     pub tags: Vec<String>,
-    /// The policy of the cluster. Groups have their own.
+    /// The cluster's instance policy. Each group has its own.
     pub policy: Policy,
 }
 
 impl Description {
-    /// The group that has this name or UUID; nothing if several have.
+    /// Finds the group with this name or UUID. Returns `None` unless exactly one matches.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupIdx> {
         let is = |group: &Group| group.name == name || group.uuid == name;
@@ -43,11 +42,12 @@ impl Description {
         found.next().filter(|_| found.next().is_none()).map(GroupIdx::of)
     }
 
-    /// Lets the amounts of each node add up, where it is known that nothing is missing.
+    /// Adjusts each node so that its memory and disk space add up. Use this if the description is
+    /// known to list every instance.
     ///
-    /// Memory that is neither free nor used by an instance that runs is the node's own: also what
-    /// it has promised to instances that should run and do not. Disks may be files, and then the
-    /// file system has other files, too: instances cannot have that room.
+    /// Memory that is neither free nor used by a running instance counts as the node's own. That
+    /// includes memory reserved for instances that should be running but are not. Disk space that
+    /// other files use on the same file system is removed from the total.
     pub fn explain_amounts(&mut self) {
         let mut memory_mib = vec![0; self.nodes.len()];
         let mut disk_mib = vec![0; self.nodes.len()];
@@ -68,13 +68,13 @@ impl Description {
         }
     }
 
-    /// A node.
+    /// The node with this index.
     #[must_use]
     pub fn node(&self, node: NodeIdx) -> &Node {
         &self.nodes[node.at()]
     }
 
-    /// An instance.
+    /// The instance with this index.
     #[must_use]
     pub fn instance(&self, instance: InstanceIdx) -> &Instance {
         &self.instances[instance.at()]

@@ -1,69 +1,70 @@
-//! Groups and nodes as they were reported.
+//! The descriptions of node groups and nodes.
 
 use super::{AllocPolicy, Policy};
 use crate::index::GroupIdx;
 
-/// A group of nodes.
+/// A node group as it was reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Group {
-    /// Its name.
+    /// The name, by which policies and requests may refer to the group.
     pub name: String,
-    /// Its UUID.
+    /// The UUID, by which nodes refer to the group.
     pub uuid: String,
-    /// Whether it takes new instances.
+    /// Whether the group takes new instances.
     pub alloc_policy: AllocPolicy,
-    /// Its tags.
+    /// The group's tags. They do not affect placement.
     pub tags: Vec<String>,
-    /// UUIDs of the networks that it is connected to.
+    /// The UUIDs of the networks that the group is connected to.
     pub networks: Vec<String>,
-    /// What its instances may be like.
+    /// The group's instance policy.
     pub policy: Policy,
 }
 
-/// A node.
+/// A node as it was reported.
 ///
-/// Totals are fractions because Ganeti reads them so. What is free may be below zero: tools write
-/// what their own moves have led to.
+/// The totals are floating-point numbers, as in Ganeti. Free amounts may be negative, because the
+/// tools also save the state that results from their own moves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// Its full name.
+    /// The fully qualified name.
     pub name: String,
-    /// Its group.
+    /// The node group that the node belongs to.
     pub group: GroupIdx,
-    /// All its memory.
+    /// Total physical memory.
     pub total_memory_mib: f64,
-    /// What its own system uses.
+    /// The memory that the node's own system uses.
     pub own_memory_mib: i64,
-    /// What it says is free.
+    /// The memory that the node reports as free.
     pub free_memory_mib: i64,
-    /// All disk space of its volume group.
+    /// The size of the volume group.
     pub total_disk_mib: f64,
-    /// What of it is free.
+    /// The free space in the volume group.
     pub free_disk_mib: i64,
-    /// Logical processors.
+    /// The number of logical CPUs.
     pub n_cpus: f64,
-    /// What its own system uses of them.
+    /// The number of CPUs that the node's own system uses.
     pub n_own_cpus: i64,
-    /// How fast they are beside others; 1 is usual.
+    /// CPU speed relative to a standard node, which has 1.
     pub cpu_speed: f64,
-    /// Not to be used: offline, drained, or without data.
+    /// Whether the node cannot take instances: it is offline, drained or has no data.
     pub is_offline: bool,
-    /// Whether it is the master.
+    /// Whether the node is the master.
     pub is_master: bool,
-    /// Spindles: all there are with exclusive storage, else the weight that it stands for.
+    /// The total number of spindles with exclusive storage, and otherwise the `spindle_count` node
+    /// parameter.
     pub n_spindles: i64,
-    /// Spindles that no disk has, with exclusive storage.
+    /// The number of unused spindles, with exclusive storage.
     pub n_free_spindles: i64,
-    /// Whether disks have spindles of their own.
+    /// Whether each disk gets dedicated spindles.
     pub exclusive_storage: bool,
-    /// Its tags.
+    /// All tags. Some name failure domains or restrict migration ([`crate::tags`]).
     pub tags: Vec<String>,
-    /// Whether its hypervisor is KVM, which does not say what the system itself uses.
+    /// Whether the hypervisor is KVM, which does not report the memory of the node's own system.
     pub is_kvm: bool,
 }
 
 impl Node {
-    /// A node that nothing is known of; it takes no part.
+    /// A node without any data. It is marked offline.
     #[must_use]
     pub fn unknown(name: &str, group: GroupIdx) -> Self {
         Self {

@@ -1,25 +1,25 @@
-//! Instance policies (P1 to P8, P21).
+//! Instance policies and allocation policies.
 
 use super::{DiskTemplate, Instance};
 use crate::failure::FailMode;
 
-/// Whether a group takes new instances. In the order in which groups are preferred.
+/// Whether a group takes new instances. The variants are ordered by preference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AllocPolicy {
-    /// Yes.
+    /// The group takes new instances.
     #[default]
     Preferred,
-    /// Only if no other does.
+    /// The group takes new instances only if no preferred group can.
     LastResort,
-    /// No.
+    /// The group takes no new instances.
     Unallocable,
 }
 
 impl AllocPolicy {
-    /// All of them.
+    /// Every policy, in order of preference.
     pub const ALL: [Self; 3] = [Self::Preferred, Self::LastResort, Self::Unallocable];
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -29,51 +29,51 @@ impl AllocPolicy {
         }
     }
 
-    /// The policy of this name.
+    /// Parses Ganeti's name for a policy.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| policy.as_str() == name)
     }
 }
 
-/// What an instance has, of which policies speak. The order of the fields is that of files.
+/// An instance size in a policy. The fields are in the order of the text format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spec {
-    /// Memory.
+    /// The memory of the instance.
     pub memory_mib: i64,
-    /// Virtual processors.
+    /// The number of vCPUs.
     pub n_cpus: i64,
     /// Size of each disk.
     pub disk_mib: i64,
     /// Number of disks.
     pub n_disks: i64,
-    /// Network interfaces.
+    /// The number of NICs.
     pub n_nics: i64,
-    /// Weight on the spindles of a node.
+    /// The `spindle_use` backend parameter, or the number of spindles with exclusive storage.
     pub spindle_use: i64,
 }
 
-/// Between what an instance has to be.
+/// A range of allowed instance sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Lowest values.
+    /// The inclusive minimum of each value.
     pub min: Spec,
-    /// Highest values.
+    /// The inclusive maximum of each value.
     pub max: Spec,
 }
 
-/// What the instances of a group may be like.
+/// An instance policy (Ganeti's `ipolicy`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// An instance is within at least one pair.
+    /// The allowed size ranges. An instance must be within at least one, unless there are none.
     pub bounds: Vec<Bounds>,
-    /// What an instance usually has.
+    /// The standard instance size.
     pub std: Spec,
-    /// Templates that its disks may have.
+    /// The allowed disk templates.
     pub disk_templates: Vec<DiskTemplate>,
-    /// Most virtual processors for each of a node.
+    /// The maximum number of vCPUs per CPU of a node.
     pub vcpu_ratio: f64,
-    /// Most weight for each spindle of a node.
+    /// The maximum spindle use per spindle of a node.
     pub spindle_ratio: f64,
 }
 
@@ -106,13 +106,14 @@ impl Default for Policy {
 }
 
 impl Policy {
-    /// Whether an instance may be like this, on a node with or without exclusive storage.
+    /// Checks an instance against the policy, for a node with or without exclusive storage.
     ///
     /// # Errors
-    /// What of it is not allowed, by the bounds that were looked at last.
+    /// The [`FailMode`] of the value that is outside the first range if no range matches, or
+    /// [`FailMode::Disk`] if the disk template is not allowed.
     pub fn check(&self, instance: &Instance, exclusive_storage: bool) -> Result<(), FailMode> {
         let mut result = if self.bounds.is_empty() { Ok(()) } else { Err(FailMode::Internal) };
-        // From the last pair to the first, as the failures are counted by their kind.
+        // Go backwards, so that the error comes from the first range. Failures are counted by kind.
         for bounds in self.bounds.iter().rev() {
             result = bounds.check(instance, exclusive_storage);
             if result.is_ok() {

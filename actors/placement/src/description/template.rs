@@ -1,46 +1,46 @@
-//! Disk templates, as far as placement cares.
+//! The properties of disk templates that matter for placement.
 //!
-//! These are all that Ganeti has, not the ones that a node of ours can make: files of other
-//! clusters name them too.
+//! The list has all of Ganeti's templates, whether or not Gantry can create them, because input
+//! files from other clusters may use them.
 
 use std::fmt;
 
-/// Where an instance can go without its disks being copied.
+/// Where an instance can move without copying its disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mirroring {
-    /// Nowhere.
+    /// The instance cannot move.
     None,
-    /// To its secondary node, which has a copy.
+    /// To its secondary node, which has a replica.
     Internal,
-    /// To any node.
+    /// To any node, because the storage is shared.
     External,
 }
 
-/// On what the disks of an instance are. The order is Ganeti's, in which policies print them.
+/// The storage type of an instance's disks. Policies print templates in this order, as in Ganeti.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskTemplate {
     /// No disks.
     Diskless,
-    /// Files of the node.
+    /// Files on the node's local file system.
     File,
     /// Files in a directory that all nodes share.
     SharedFile,
     /// Logical volumes.
     Plain,
-    /// Block devices that were there before.
+    /// Existing block devices.
     Blockdev,
-    /// DRBD over two nodes.
+    /// DRBD, replicated between two nodes.
     Drbd,
-    /// Ceph.
+    /// Ceph RBD images.
     Rbd,
-    /// An external provider.
+    /// Volumes of an ExtStorage provider.
     Ext,
-    /// Gluster.
+    /// Files on a Gluster volume.
     Gluster,
 }
 
 impl DiskTemplate {
-    /// All of them.
+    /// Every template, in Ganeti's order.
     pub const ALL: [Self; 9] = [
         Self::Diskless,
         Self::File,
@@ -53,7 +53,7 @@ impl DiskTemplate {
         Self::Gluster,
     ];
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -69,13 +69,13 @@ impl DiskTemplate {
         }
     }
 
-    /// The template of this name.
+    /// Parses Ganeti's name for a template.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|template| template.as_str() == name)
     }
 
-    /// Where instances with it can go.
+    /// Where instances with this template can move without copying their disks.
     #[must_use]
     pub fn mirroring(self) -> Mirroring {
         match self {
@@ -90,32 +90,32 @@ impl DiskTemplate {
         }
     }
 
-    /// Whether balancing moves instances with it.
+    /// Whether balancing moves instances with this template.
     #[must_use]
     pub fn is_balanced(self) -> bool {
         !matches!(self, Self::Diskless | Self::File | Self::Plain)
     }
 
-    /// Whether an instance with it moves off a node that has to be emptied. Ganeti has another list
-    /// for this than for balancing.
+    /// Whether the N+1 check moves such an instance to any other node instead of recreating it.
+    /// Ganeti uses a different list here than for balancing.
     #[must_use]
     pub fn leaves_failing_node(self) -> bool {
         matches!(self, Self::Diskless | Self::SharedFile | Self::Rbd | Self::Ext | Self::Gluster)
     }
 
-    /// Whether it takes from the disk space that nodes report, which is that of their volume group.
+    /// Whether the disks use the node's volume group, whose space is what nodes report.
     #[must_use]
     pub fn is_local(self) -> bool {
         matches!(self, Self::Drbd | Self::Plain)
     }
 
-    /// Whether it needs a secondary node.
+    /// Whether instances with this template need a secondary node.
     #[must_use]
     pub fn has_secondary(self) -> bool {
         self == Self::Drbd
     }
 
-    /// On how many nodes its disks are.
+    /// The number of nodes that an instance with this template needs.
     #[must_use]
     pub fn n_nodes(self) -> usize {
         if self.has_secondary() { 2 } else { 1 }

@@ -1,28 +1,28 @@
-//! The reasons why an instance cannot leave its nodes.
+//! Evacuation errors.
 
 use crate::allocate::AllocateError;
 use crate::description::DiskTemplate;
 use crate::failure::FailMode;
 
-/// Why an instance cannot be moved, in Ganeti's words.
+/// Why an instance cannot be moved. The messages are Ganeti's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvacuateError {
-    /// Its disks exist only on its node.
+    /// The instance's disks exist only on its primary node.
     #[error("Instances of type {0} cannot be relocated")]
     NotMirrored(DiskTemplate),
-    /// It is to leave its secondary node, but its template has none.
+    /// The request is to replace the secondary node, but the disk template has none.
     #[error("Instances with disk template '{0}' can't execute change secondary")]
     NoSecondary(DiskTemplate),
-    /// Its secondary node cannot run it.
+    /// The secondary node cannot run the instance.
     #[error("{0}")]
     Failover(FailMode),
-    /// No node can take it.
+    /// No node can take the instance.
     #[error("Can't find any good node: {}", describe_refusals(refusals))]
     NoNode {
-        /// The name of each node that was tried, and the rule against it.
+        /// The name of each node that was tried, and why it failed.
         refusals: Vec<(String, FailMode)>,
     },
-    /// No pair of nodes can take it.
+    /// No pair of nodes can take the instance.
     #[error("Can't find any good nodes for relocation: {}", describe_last(last.as_ref()))]
     NoPair {
         /// The last move that failed; `None` if there was no pair to try.
@@ -31,7 +31,7 @@ pub enum EvacuateError {
     /// One of the moves to the chosen pair of nodes fails.
     #[error(transparent)]
     Move(#[from] FailedMove),
-    /// No other group can take it.
+    /// No other group can take the instance.
     #[error(transparent)]
     NoGroup(#[from] AllocateError),
 }
@@ -42,7 +42,7 @@ pub enum EvacuateError {
 pub struct FailedMove {
     /// Ganeti's description of the move.
     pub attempt: &'static str,
-    /// The rule against it.
+    /// The check that failed.
     pub reason: FailMode,
 }
 

@@ -1,4 +1,4 @@
-//! Instances that leave their group.
+//! Moving instances to another node group.
 
 use super::instance::leave;
 use super::{EvacuateError, EvacuateMode, Evacuation};
@@ -6,7 +6,8 @@ use crate::allocate::{AllocateOptions, Wanted};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
-/// Moves instances to the best of some groups, or of all others if none is named.
+/// Moves each instance to the best of `groups`, or of all groups if `groups` is empty. The groups
+/// that the instances come from are excluded.
 pub fn change_group(
     cluster: &mut Cluster,
     layout: &mut Layout,
@@ -23,7 +24,7 @@ pub fn change_group(
     let wanted: Vec<GroupIdx> = named.iter().copied().filter(|g| !left.contains(g)).collect();
     let mut evacuation = Evacuation::default();
     for &instance in instances {
-        // The group is found as if the instance were new.
+        // Choose the group as if the instance were new.
         let copy = cluster.description.instance(instance).clone();
         let n_nodes = copy.template.n_nodes();
         let probe = cluster.add_instance(copy);

@@ -1,4 +1,4 @@
-//! One instance that has to leave.
+//! Evacuation of a single instance.
 
 use super::{EvacuateError, EvacuateMode, FailedMove, Moves};
 use crate::cluster::{Change, Cluster, Layout, Move};
@@ -7,11 +7,10 @@ use crate::failure::FailMode;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Finalists, Moments, Outlook};
 
-/// Moves an instance to the one of some nodes after which the score of its group is lowest; of
-/// equals to the last.
+/// Finds the target that gives `members` the lowest score. On a tie, the last target wins.
 ///
 /// # Errors
-/// [`EvacuateError::NoNode`], with the rule against each of them.
+/// [`EvacuateError::NoNode`], with the reason for each target.
 pub(crate) fn relocate(
     cluster: &Cluster,
     layout: &Layout,
@@ -51,8 +50,8 @@ fn no_node(cluster: &Cluster, refused: &[(NodeIdx, FailMode)]) -> EvacuateError 
     EvacuateError::NoNode { refusals }
 }
 
-/// How an instance leaves its nodes for others, which may be those of another group if it leaves
-/// all.
+/// Finds the moves that take an instance off the nodes that `mode` selects. With
+/// [`EvacuateMode::All`], the targets may be in another group.
 pub(super) fn leave(
     cluster: &Cluster,
     layout: &Layout,
@@ -82,7 +81,7 @@ pub(super) fn leave(
     }
 }
 
-/// A mirrored instance that leaves both of its nodes.
+/// Finds a new primary and a new secondary node for a DRBD instance.
 struct Both<'a> {
     cluster: &'a Cluster,
     instance: InstanceIdx,
@@ -103,7 +102,7 @@ impl Both<'_> {
         Ok(())
     }
 
-    /// The moves that all new secondaries have in common.
+    /// Makes `node` the primary node. These moves are the same for every new secondary.
     fn to_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), FailedMove> {
         let mut state = (layout.clone(), Moves::new());
         if self.cluster.capacity(layout.place(self.instance).primary).is_offline {

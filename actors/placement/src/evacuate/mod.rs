@@ -1,4 +1,4 @@
-//! Instances that have to leave their nodes, or their group.
+//! Evacuation of instances from their nodes or their node group.
 
 mod error;
 mod group;
@@ -13,22 +13,22 @@ pub use nodes::evacuate;
 use crate::cluster::{Change, Cluster, Layout, Move};
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
-/// Off which of its nodes an instance has to get.
+/// Which of its nodes an instance must leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvacuateMode {
-    /// The one where it runs.
+    /// Only the primary node.
     Primary,
-    /// The one with the copy.
+    /// Only the secondary node.
     Secondary,
-    /// Both.
+    /// Both nodes.
     All,
 }
 
 impl EvacuateMode {
-    /// All of them.
+    /// Every mode.
     pub const ALL: [Self; 3] = [Self::Primary, Self::Secondary, Self::All];
 
-    /// Ganeti's word.
+    /// The name that Ganeti uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,29 +38,29 @@ impl EvacuateMode {
         }
     }
 
-    /// The mode of this name.
+    /// Parses Ganeti's name for a mode.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.as_str() == name)
     }
 }
 
-/// How instances get away.
+/// The result of an evacuation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evacuation {
-    /// Who does, to which group and nodes.
+    /// The instances that move, each with its new group and nodes.
     pub moved: Vec<(InstanceIdx, GroupIdx, Vec<NodeIdx>)>,
-    /// Who does not, and why.
+    /// The instances that cannot move, each with the reason.
     pub failed: Vec<(InstanceIdx, EvacuateError)>,
-    /// What has to be done for each that does.
+    /// The moves for each instance in `moved`.
     pub jobs: Vec<(InstanceIdx, Vec<Move>)>,
 }
 
-/// Moves and what they lead to, one after the other.
+/// A sequence of moves, each with its resulting change.
 type Moves = Vec<(Move, Change)>;
 
 impl Evacuation {
-    /// Notes what comes of one instance, and moves it.
+    /// Records the result for one instance and applies its moves to the layout.
     fn note(
         &mut self,
         cluster: &Cluster,

@@ -1,12 +1,12 @@
-//! Instances that leave nodes of their group.
+//! Evacuation of nodes within their node group.
 
 use super::instance::leave;
 use super::{EvacuateMode, Evacuation};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Moves instances off their nodes, one after the other, to others of their group. None goes to a
-/// node that another one has to leave.
+/// Moves the instances, one at a time, to other nodes of their group. No instance goes to a node
+/// that any of them has to leave.
 pub fn evacuate(
     cluster: &Cluster,
     layout: &mut Layout,

@@ -1,7 +1,7 @@
-//! How many more instances fit (`hspace`).
+//! Capacity planning: how many more instances fit (`hspace`).
 //!
-//! Instances of one size are placed until none fits any more. In tiers, what is too much of them is
-//! then made smaller, and it goes on.
+//! Instances of one size are allocated until no more fit. Tiered allocation then shrinks the
+//! instance in the resource that ran out, and continues.
 
 mod shrink;
 mod tiers;
@@ -15,37 +15,36 @@ use crate::failure::FailMode;
 use crate::index::NodeIdx;
 use crate::redundancy::is_redundant;
 
-/// Most instances that are tried at once without a look at what happens if a node fails.
+/// The minimum size of the first batches that are allocated without N+1 checks.
 const STEP_MIN: usize = 20;
 
-/// A cluster with as many instances as fit.
+/// The state of a cluster after new instances have been allocated.
 #[derive(Clone, Debug)]
 pub struct Filled {
-    /// Where they are.
+    /// The layout, including the new instances.
     pub layout: Layout,
-    /// Those that are new, with their places.
+    /// The new instances, with their nodes set.
     pub placed: Vec<Instance>,
-    /// Why one more does not fit.
+    /// Why the next instance does not fit.
     pub failures: FailCounts,
     is_refused: bool,
 }
 
 impl Filled {
-    /// A cluster as it is.
+    /// The initial state, without any new instances.
     #[must_use]
     pub fn start(layout: Layout) -> Self {
         Self { layout, placed: Vec::new(), failures: FailCounts::default(), is_refused: false }
     }
 
-    /// Notes that nothing may be placed because the cluster cannot lose a node as it is.
+    /// Records that nothing can be allocated because the cluster already fails N+1.
     pub fn refuse(&mut self) {
         self.is_refused = true;
         self.failures = FailCounts::default();
         self.failures.add(FailMode::N1, 1);
     }
 
-    /// Why no more fits, and how often that was the reason. Where nothing was tried there is only
-    /// one.
+    /// The failure count for each reason. After [`Self::refuse`], only [`FailMode::N1`] is listed.
     #[must_use]
     pub fn reasons(&self) -> Vec<(FailMode, usize)> {
         let is_refused = self.is_refused;
@@ -53,11 +52,11 @@ impl Filled {
     }
 }
 
-/// Places instances.
+/// Allocates new instances until the cluster is full.
 #[derive(Debug)]
 pub struct Filler<'a> {
     cluster: &'a mut Cluster,
-    /// Instances that were there before.
+    /// The number of instances that existed at the start.
     n_before: usize,
     scope: Vec<NodeIdx>,
     targets: &'a Targets,
@@ -65,7 +64,7 @@ pub struct Filler<'a> {
 }
 
 impl<'a> Filler<'a> {
-    /// Begins with the instances that are there.
+    /// Starts from the cluster's current instances.
     pub fn new(
         cluster: &'a mut Cluster,
         targets: &'a Targets,
@@ -75,7 +74,7 @@ impl<'a> Filler<'a> {
         Self { n_before: cluster.instances().len(), cluster, scope, targets, options }
     }
 
-    /// Begins again with what was there before others were placed.
+    /// Removes the instances that were added after `start`, and starts from there.
     pub fn new_after(
         cluster: &'a mut Cluster,
         targets: &'a Targets,
@@ -86,19 +85,19 @@ impl<'a> Filler<'a> {
         Self::new(cluster, targets, options)
     }
 
-    /// Makes a cluster know only the instances of this start.
+    /// Removes the instances that were added to the cluster after `start`.
     pub fn forget(cluster: &mut Cluster, start: &Filled) {
         while cluster.instances().len() > start.layout.places.len() {
             cluster.remove_last_instance();
         }
     }
 
-    /// Leaves the cluster with the instances that have been placed.
+    /// Leaves the cluster with the original instances and those in `filled`.
     pub fn finish(mut self, filled: &Filled) {
         self.know(filled);
     }
 
-    /// Makes the cluster know the instances that have been placed, and no others.
+    /// Makes the cluster's new instances match those in `filled`.
     fn know(&mut self, filled: &Filled) {
         let n = self.n_before + filled.placed.len();
         let is_known = |at: usize| {
@@ -115,7 +114,7 @@ impl<'a> Filler<'a> {
         debug_assert_eq!(self.cluster.instances().len(), n);
     }
 
-    /// Tries one more instance.
+    /// Adds one more instance to the cluster and tries to find a placement for it.
     fn attempt(
         &mut self,
         filled: &Filled,
@@ -132,7 +131,7 @@ impl<'a> Filler<'a> {
         allocator.attempt(idx, self.targets)
     }
 
-    /// Places one after the other, up to so many.
+    /// Allocates instances one at a time, up to `n_max`.
     fn fill_singly(
         &mut self,
         mut filled: Filled,
@@ -140,7 +139,7 @@ impl<'a> Filler<'a> {
         n_max: Option<usize>,
         capacity_checks: bool,
     ) -> Filled {
-        // Each node keeps memory for those whose copies it has, so that is looked at anyway.
+        // For DRBD, the memory reserve on the secondary node already ensures N+1.
         let capacity_checks = capacity_checks && !instance.template.has_secondary();
         let mut n_left = n_max;
         loop {
@@ -161,10 +160,11 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Places instances that are all like this one.
+    /// Allocates copies of `instance` until no more fit or `n_max` is reached.
     ///
-    /// Many at once are placed without a look at what happens if a node fails. If the cluster can
-    /// then still lose any node, it could at every step; else they are placed again more carefully.
+    /// Instances are allocated in batches without N+1 checks. If the cluster is still redundant
+    /// after a batch, it was at every step. Otherwise the batch is discarded, and allocation goes
+    /// on with smaller batches and finally with a check per instance.
     pub fn fill(
         &mut self,
         mut filled: Filled,
@@ -196,7 +196,7 @@ impl<'a> Filler<'a> {
         self.fill_singly(filled, instance, n_max, true)
     }
 
-    /// About how many fit, rather less.
+    /// A low estimate of how many instances fit.
     fn guess(&self, layout: &Layout, instance: &Instance) -> usize {
         let available =
             |&node: &NodeIdx| layout.load(node).available_memory_mib(self.cluster.capacity(node));

@@ -1,16 +1,16 @@
-//! Smaller instances, where one does not fit.
+//! Shrinking an instance for tiered allocation.
 
 use crate::description::{Disk, Instance};
 use crate::failure::FailMode;
 
-/// By how much memory is reduced.
+/// The memory reduction per step.
 const MEMORY_STEP_MIB: i64 = 64;
 
-/// By how much each disk is reduced.
+/// The reduction of each disk per step.
 const DISK_STEP_MIB: i64 = 256;
 
-/// An instance with so many steps less of what there was too little of; nothing if it cannot be so
-/// small.
+/// Reduces the `lacking` resource by `n_steps` steps. Returns `None` if the instance would become
+/// too small or the resource cannot be reduced.
 pub(super) fn shrink(instance: &Instance, lacking: FailMode, n_steps: i64) -> Option<Instance> {
     let mut smaller = instance.clone();
     match lacking {

@@ -1,4 +1,4 @@
-//! Instances that get smaller as the cluster gets full.
+//! Tiered allocation: the instances get smaller as the cluster fills up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,35 +9,35 @@ use crate::description::{Bounds, Instance, Spec};
 use crate::failure::FailMode;
 use crate::redundancy::is_redundant;
 
-/// Whether an instance fits, and how often it does not, by the reason.
+/// Whether an instance fits, and the failure counts.
 type Tried = (bool, FailCounts);
 
-/// What was found of sizes in one and the same layout.
+/// The search for the next smaller instance size that fits in a fixed layout.
 ///
-/// Thousands of sizes lie between one that does not fit and the next that does, and most of them
-/// fail as the one before: less of one thing only ever ends failures for want of it. So where that
-/// changes is found by halving, within what the policies judge alike.
+/// Thousands of sizes can lie between one that does not fit and the next that does, and most fail
+/// like their predecessor: reducing a resource can only remove failures caused by that resource. So
+/// a binary search finds where the result changes, within a range that the policies treat alike.
 struct Sizes<'a, 'b> {
     filler: &'a mut Filler<'b>,
     filled: &'a Filled,
-    /// Whether the cluster can lose any node as it is.
+    /// Whether the layout is N+1 redundant before anything is added.
     is_redundant: bool,
     known: BTreeMap<(Size, bool), Tried>,
-    /// Sizes from which less and less of one thing leads nowhere.
+    /// Sizes from which reducing this resource has already been tried without success.
     dead_ends: BTreeSet<(Size, FailMode)>,
-    /// Whether some size had a place after which the cluster could not lose a node.
+    /// Whether some size had a placement that failed only the N+1 check.
     is_close: bool,
 }
 
-/// Sizes none of which fits, each with a step less of the same thing than the one before.
+/// A run of sizes that do not fit. Each has one step less of the `lacking` resource.
 struct Run {
     largest: Instance,
     lacking: FailMode,
-    /// How many follow the largest.
+    /// The number of sizes after `largest`.
     n_smaller: i64,
 }
 
-/// Memory, disk space, processors and spindles.
+/// Memory, disk space, vCPUs and spindles.
 type Size = [i64; 4];
 
 fn size_of(instance: &Instance) -> Size {
@@ -45,8 +45,9 @@ fn size_of(instance: &Instance) -> Size {
     [instance.memory_mib, instance.disk_mib, instance.n_vcpus, spindles]
 }
 
-/// Places instances like this one, then smaller ones, until there are so many new ones in all.
-/// (Ganeti counts those of earlier sizes again with each size, and stops sooner.)
+/// Allocates copies of `instance`, then ever smaller ones, up to `n_max` new instances in total.
+///
+/// Ganeti counts the instances of earlier tiers again in each tier, and so stops sooner.
 pub fn fill_in_tiers(
     filler: &mut Filler<'_>,
     filled: Filled,
@@ -66,7 +67,7 @@ pub fn fill_in_tiers(
     best
 }
 
-/// What an instance has most often too little of; of equals the last.
+/// The failure reasons, most frequent first. On a tie, the later reason comes first.
 fn most_lacking(failures: &FailCounts) -> impl Iterator<Item = FailMode> + use<> {
     let mut reasons: Vec<(FailMode, usize)> = failures.iter().collect();
     reasons.sort_by_key(|(_, n)| *n);
@@ -84,11 +85,10 @@ impl<'a, 'b> Sizes<'a, 'b> {
         Self { filler, filled, is_redundant, known, dead_ends, is_close: false }
     }
 
-    /// The next size that fits, smaller than one that does not.
+    /// Finds the next size that fits, given an `instance` that does not.
     ///
-    /// Step by step it gets less of what there is too little of most often. If that leads nowhere,
-    /// the last steps are taken back, one after the other, and from there it gets less of one thing
-    /// only.
+    /// Each step reduces the resource that causes the most failures. If that finds nothing, the
+    /// search backtracks step by step and tries reducing a single resource from each size.
     fn next(&mut self, instance: &Instance, mut failures: FailCounts) -> Option<Instance> {
         let mut last = instance.clone();
         let mut runs = vec![Run { largest: last.clone(), lacking: FailMode::Mem, n_smaller: 0 }];
@@ -113,8 +113,8 @@ impl<'a, 'b> Sizes<'a, 'b> {
         runs.iter().rev().find_map(|run| self.next_of(run))
     }
 
-    /// The next size that fits, with less of one thing than one of these. What the smallest of them
-    /// has no place for, the others have none for either.
+    /// Finds a size that fits by reducing a single resource of a size in `run`. If that fails for
+    /// the smallest size, it also fails for the larger ones, unless N+1 was the obstacle.
     fn next_of(&mut self, run: &Run) -> Option<Instance> {
         for n_steps in (0..=run.n_smaller).rev() {
             let instance = match n_steps {
@@ -137,7 +137,7 @@ impl<'a, 'b> Sizes<'a, 'b> {
     fn shrink_until_it_fits(&mut self, instance: &Instance, lacking: FailMode) -> Option<Instance> {
         let mut instance = instance.clone();
         loop {
-            // What fits ends the search, so whoever was here before found nothing.
+            // A fit ends the search, so an earlier visit to this size must have found nothing.
             if !self.dead_ends.insert((size_of(&instance), lacking)) {
                 return None;
             }
@@ -154,7 +154,7 @@ impl<'a, 'b> Sizes<'a, 'b> {
         }
     }
 
-    /// How many steps lead only to sizes that have no place either, and fail in the same way.
+    /// The number of steps that only lead to sizes that fail in the same way.
     fn n_in_vain(
         &mut self,
         instance: &Instance,
@@ -185,8 +185,8 @@ impl<'a, 'b> Sizes<'a, 'b> {
         n_steps
     }
 
-    /// How many bounds of policies lie below what an instance has of one thing: where that is the
-    /// same they judge alike. Of spindles there are so few that nobody has to ask.
+    /// Counts the policy limits below the instance's amount of the `lacking` resource. The policies
+    /// treat amounts with the same count alike. Spindles are too few to be worth skipping.
     fn judged(&self, instance: &Instance, lacking: FailMode) -> Option<usize> {
         let (values, of): (Vec<i64>, fn(&Spec) -> i64) = match lacking {
             FailMode::Mem => (vec![instance.memory_mib], |spec| spec.memory_mib),
@@ -205,7 +205,7 @@ impl<'a, 'b> Sizes<'a, 'b> {
         Some(each.sum())
     }
 
-    /// As [`Filler::fill`] does it, which looks at the loss of nodes only if something fits.
+    /// Tries a size as [`Filler::fill`] would, which checks N+1 only if the instance fits.
     fn try_step(&mut self, instance: &Instance) -> Tried {
         let (fits, failures) = self.try_size(instance, false);
         let is_final = instance.template.has_secondary() || (!fits && self.is_redundant);

@@ -1,4 +1,4 @@
-//! JSON documents whose objects keep their order: it decides between equals.
+//! JSON documents that keep the order of object keys, because that order breaks ties.
 
 mod object;
 mod policy;
@@ -8,21 +8,14 @@ pub use object::JsonError;
 pub(crate) use object::Object;
 pub(crate) use policy::policy;
 
-/// A value.
+/// A JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Json {
-    /// `null`
     Null,
-    /// `true` or `false`
     Flag(bool),
-    /// A whole number.
     Whole(i64),
-    /// Another number.
     Fraction(f64),
-    /// A text.
     Text(String),
-    /// An array.
     List(Vec<Json>),
-    /// An object.
     Object(Vec<(String, Json)>),
 }

@@ -1,15 +1,15 @@
-//! Fields of objects, and what is said when one is missing or of another kind.
+//! Typed access to the fields of JSON objects.
 
 use super::Json;
 use crate::cluster::fraction;
 use crate::limits::SIZE_MAX;
 
-/// Why a document is not what it should be. The words are those that Ganeti's users know.
+/// A JSON document is invalid. The messages follow Ganeti's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct JsonError(pub(crate) String);
 
-/// An object, and what it is for messages.
+/// A JSON object, with the context that prefixes its error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Object<'a> {
     what: &'a str,
@@ -24,7 +24,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// The same object, called otherwise in messages.
+    /// Replaces the context for error messages.
     pub(crate) fn called(self, what: &'a str) -> Self {
         Self { what, ..self }
     }
@@ -33,7 +33,7 @@ impl<'a> Object<'a> {
         JsonError(format!("{}: key '{key}': {problem}", self.what))
     }
 
-    /// A field; one that is `null` is there.
+    /// Looks up a field. A `null` field counts as present.
     pub(crate) fn find(&self, key: &str) -> Option<&'a Json> {
         self.fields.iter().find(|(name, _)| name == key).map(|(_, value)| value)
     }
@@ -49,7 +49,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// A text that may be missing or `null`.
+    /// A string that may be missing or `null`.
     pub(crate) fn text_or_none(&self, key: &str) -> Result<Option<&'a str>, JsonError> {
         match self.find(key) {
             None | Some(Json::Null) => Ok(None),
@@ -71,7 +71,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// A number that is finite and not too large.
+    /// A finite number whose magnitude is at most [`SIZE_MAX`].
     pub(crate) fn number(&self, key: &str) -> Result<f64, JsonError> {
         let number = match self.get(key)? {
             Json::Whole(number) => fraction(*number),
@@ -88,7 +88,7 @@ impl<'a> Object<'a> {
         match self.get(key)? {
             Json::Whole(number) if number.abs() <= SIZE_MAX => Ok(*number),
             Json::Whole(_) => Err(self.wrong(key, "the number is too large")),
-            // Some writers know fractions only.
+            // Some programs write all numbers as floats.
             Json::Fraction(number) if number.fract() == 0.0 => {
                 self.number(key).map(crate::cluster::whole)
             }
@@ -96,7 +96,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// A whole number that is not below zero.
+    /// A non-negative integer.
     pub(crate) fn count(&self, key: &str) -> Result<i64, JsonError> {
         match self.whole(key)? {
             number if number < 0 => Err(self.wrong(key, "the number is below zero")),
@@ -104,7 +104,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// A number that is not below zero.
+    /// A non-negative number.
     pub(crate) fn size(&self, key: &str) -> Result<f64, JsonError> {
         match self.number(key)? {
             number if number < 0.0 => Err(self.wrong(key, "the number is below zero")),
@@ -138,7 +138,7 @@ impl<'a> Object<'a> {
         self.fields
     }
 
-    /// One of some words.
+    /// A string that `parse` maps to a value.
     pub(crate) fn word<T>(
         &self,
         key: &str,

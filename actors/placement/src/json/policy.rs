@@ -1,4 +1,4 @@
-//! Policies in JSON.
+//! Parsing of instance policies from JSON.
 
 use super::{Json, JsonError, Object};
 use crate::description::{Bounds, DiskTemplate, Policy, Spec};

@@ -1,4 +1,4 @@
-//! From text to values.
+//! Parsing of JSON text into [`Json`] values.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use super::{Json, JsonError};
 
 impl Json {
-    /// Reads a document.
+    /// Parses a document.
     pub(crate) fn read(text: &[u8]) -> Result<Self, JsonError> {
         serde_json::from_slice(text).map_err(|error| JsonError(format!("Invalid JSON: {error}")))
     }

@@ -1,23 +1,23 @@
-//! What it costs to bring an instance from one place to another.
+//! The cost of moving an instance.
 
 use crate::balance::Step;
 use crate::cluster::{Cluster, Demand, Move, Place, fraction};
 
-/// What has to go over the network.
+/// The amount of data that moves send over the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Disks that are copied.
+    /// The size of the copied disks.
     pub copied_mib: i64,
-    /// Memory of guests that migrate.
+    /// The memory of the migrated guests.
     pub migrated_mib: i64,
 }
 
-/// How much a GiB of memory counts beside one of disks: its guest is slower while it is copied, and
-/// stands still at the end.
+/// The cost of migrating a GiB of memory relative to copying a GiB of disk. A migration slows the
+/// guest down and pauses it at the end.
 const MIGRATION_WEIGHT: f64 = 2.0;
 
 impl Cost {
-    /// What one move costs.
+    /// The cost of one move.
     #[must_use]
     pub fn of(demand: &Demand, how: Move) -> Self {
         let (n_copies, n_migrations) = match how {
@@ -31,7 +31,7 @@ impl Cost {
         Self { copied_mib: n_copies * demand.disk_mib, migrated_mib: n_migrations * memory }
     }
 
-    /// What some moves cost together.
+    /// The total cost of `steps`.
     #[must_use]
     pub fn of_all(cluster: &Cluster, steps: &[Step]) -> Self {
         let costs = steps.iter().map(|step| Self::of(cluster.demand(step.instance), step.how));
@@ -41,7 +41,7 @@ impl Cost {
         })
     }
 
-    /// Both as one number: GiB of disks that would be as bad.
+    /// The cost as a single number, in GiB of disk copying.
     #[must_use]
     pub fn weight_gib(self) -> f64 {
         let migrated = MIGRATION_WEIGHT * fraction(self.migrated_mib);
@@ -49,7 +49,7 @@ impl Cost {
     }
 }
 
-/// The one move from a place to another; nothing if they are the same.
+/// The single move that leads from one placement to another, or `None` if they are equal.
 pub(super) fn move_between(from: Place, to: Place) -> Option<Move> {
     let (Some(old), Some(new)) = (from.secondary, to.secondary) else {
         return (from.primary != to.primary).then_some(Move::FailoverToAny(to.primary));

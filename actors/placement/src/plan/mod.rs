@@ -1,10 +1,10 @@
-//! Plans: as good a balance as can be had for little copying.
+//! Cost-aware balancing: a good score with little copying.
 //!
-//! Steepest descent (`Steepest`) copies many disks for what it gains. Here a plan is made again and
-//! again: part of its moves are dropped, and instances look for better places from there on, at
-//! first only for much gain for each GiB that goes over the network. Of all plans the best is kept.
-//! Each consists of moves that are possible and lower the score, so that one can stop anywhere.
-//! Where steepest descent does not take long, it tells how good the balance has to be at least.
+//! Steepest descent ([`Steepest`]) copies many disks for its gain. This planner uses ruin and
+//! recreate instead: it drops some moves of the best plan and searches for new ones, at first
+//! accepting only a high gain per GiB transferred. Every move in a plan is feasible and lowers the
+//! score, so execution can stop at any point. In small groups, steepest descent also runs, and its
+//! score is the target that the plan must reach.
 
 mod cost;
 mod order;
@@ -25,35 +25,35 @@ use crate::balance::{BalanceOptions, Steepest, Step};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// What the score has to gain for each GiB if nothing else is said.
+/// The default for [`PlanOptions::cost_weight`].
 pub const COST_WEIGHT: f64 = 0.002;
 
-/// How to plan.
+/// Options for [`plan`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlanOptions {
     /// Which moves are allowed.
     pub balance: BalanceOptions,
-    /// How much the score has to gain for each GiB that is copied, in a group of one node; in one
-    /// of `n` nodes it is that by `n`, as is what one move can gain. Without it the plan is the
-    /// cheapest that is found with at least the balance of steepest descent, where that does not
-    /// take long, and [`COST_WEIGHT`] is used where it does.
+    /// The required score gain per GiB copied. It is divided by the number of nodes, because the
+    /// gain of a move shrinks in the same way. With `None`, small groups get the cheapest plan
+    /// found that is as balanced as steepest descent, and large groups use [`COST_WEIGHT`].
     pub cost_weight: Option<f64>,
-    /// How often instances are looked at, all together; with the same number the plan is the same.
+    /// The search budget, as the total number of instance visits. The same budget and seed give the
+    /// same plan.
     pub n_visits_max: Option<usize>,
-    /// Where the dice begin.
+    /// The seed of the random number generator.
     pub seed: u64,
 }
 
-/// Who follows the search for a plan.
+/// Receives the progress of the search and can stop it.
 pub trait Watcher: Sync {
-    /// Whether to end with the best plan so far. It is asked often.
+    /// Whether to stop and return the best plan so far. This is polled often.
     fn should_stop(&self) -> bool;
 
-    /// How far the search is, and the score of the best plan so far.
+    /// Reports the progress and the score of the best plan so far.
     fn progress(&self, _n_visits: usize, _n_visits_max: usize, _score: f64) {}
 }
 
-/// Nobody follows, and nobody stops it.
+/// An observer that ignores progress and never stops the search.
 #[derive(Clone, Copy, Debug)]
 pub struct Unwatched;
 
@@ -63,20 +63,20 @@ impl Watcher for Unwatched {
     }
 }
 
-/// Moves, and where they lead.
+/// A sequence of moves and its result.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The moves.
+    /// The moves, in execution order.
     pub steps: Vec<Step>,
-    /// Where the instances are then.
+    /// The layout after all moves.
     pub layout: Layout,
 }
 
-/// Above this, steepest descent is not tried: its time grows with the square of the number of
-/// instances times that of nodes, and this is about one second.
+/// Steepest descent runs only if instances² × nodes is at most this, which takes about a second.
 const STEEPEST_MAX: usize = 10_000_000;
 
-/// Plans for some nodes, in their order. When it should stop, the best plan so far is the result.
+/// Plans the balancing of `nodes`, which must be in index order. If the observer stops the search,
+/// the best plan so far is returned.
 pub fn plan(
     cluster: &Cluster,
     layout: &Layout,

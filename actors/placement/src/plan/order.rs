@@ -1,4 +1,4 @@
-//! In which order moves are made.
+//! Reordering and simplifying the moves of a plan.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BinaryHeap};
@@ -9,10 +9,10 @@ use crate::balance::{BalanceOptions, Step};
 use crate::cluster::{Change, Layout};
 use crate::index::InstanceIdx;
 
-/// How often moves are tried again that were not possible as the last ones.
+/// The maximum number of passes over the moves that could not be undone yet.
 const ROUNDS_MAX: usize = 16;
 
-/// How much a move gains for its cost.
+/// The gain of a move divided by its cost, with a total order.
 #[derive(Clone, Copy, PartialEq)]
 struct Worth(f64);
 
@@ -30,7 +30,8 @@ impl PartialOrd for Worth {
     }
 }
 
-/// Takes moves back from the end: the last one is that which gains the least for its cost.
+/// Orders moves by undoing them from the final layout. The move with the lowest gain per cost is
+/// undone first, so it is executed last.
 struct Peeler<'a> {
     start: &'a Layout,
     state: State<'a>,
@@ -38,7 +39,7 @@ struct Peeler<'a> {
 }
 
 impl Peeler<'_> {
-    /// What it would be like without the move of an instance, and what the move gains for its cost.
+    /// Returns the gain per cost of an instance's move, and the change that undoes the move.
     fn without(&self, instance: InstanceIdx) -> (Worth, Change) {
         let State { cluster, layout, running, .. } = &self.state;
         let home = self.start.place(instance);
@@ -50,7 +51,7 @@ impl Peeler<'_> {
         (Worth(gain / (cost.unwrap_or_default().weight_gib() + 1.0)), back)
     }
 
-    /// Takes a move back if it could be the last one.
+    /// Undoes a move if it is feasible as the last of the remaining moves.
     fn peel(&mut self, instance: InstanceIdx, back: &Change) -> bool {
         let cluster = self.state.cluster;
         let place = self.state.layout.place(instance);
@@ -69,7 +70,7 @@ impl Peeler<'_> {
         is_possible
     }
 
-    /// The moves, the last one first; nothing if some could be none of the last.
+    /// Returns the instances in reverse move order, or `None` if some move could not be undone.
     fn run(&mut self, moved: Vec<InstanceIdx>) -> Option<Vec<InstanceIdx>> {
         let mut peeled = Vec::with_capacity(moved.len());
         let mut rest = moved;
@@ -79,7 +80,7 @@ impl Peeler<'_> {
                 .drain(..)
                 .map(|instance| Reverse((self.without(instance).0, instance)))
                 .collect();
-            // What a move gains changes with the others: it is computed again when its turn comes.
+            // The gain of a move depends on the other moves, so recompute it when it is popped.
             while let Some(Reverse((_, instance))) = heap.pop() {
                 let (worth, back) = self.without(instance);
                 let is_next = heap.peek().is_none_or(|Reverse((next, _))| worth <= *next);
@@ -100,8 +101,8 @@ impl Peeler<'_> {
     }
 }
 
-/// The same goal with one move for each instance, those first that gain the most for their cost;
-/// nothing if there is no such order in which each move is possible and lowers the score.
+/// Reaches `goal` with one move per instance, ordered by descending gain per cost. Returns `None`
+/// if no order is found in which every move is feasible and lowers the score.
 pub(super) fn ordered<'a>(
     start: &State<'a>,
     goal: &State<'a>,
@@ -121,11 +122,10 @@ pub(super) fn ordered<'a>(
     (state.steps.len() == n_moved).then_some(state)
 }
 
-/// Most moves that are made again to find out which detours are of no use: a moment.
+/// The maximum number of moves replayed to remove detours. It keeps this pass short.
 const REPLAYED_MAX: usize = 100_000;
 
-/// The same plan where instances that move several times go to their last place at once, as far as
-/// that is possible.
+/// Replaces several moves of the same instance by one direct move, where that is possible.
 pub(super) fn direct<'a>(
     start: &State<'a>,
     plan: State<'a>,
@@ -154,7 +154,7 @@ pub(super) fn direct<'a>(
     best
 }
 
-/// The plan with one move of an instance in place of all, where one of them was.
+/// Replays the plan with a single move for `instance`, at step `index`.
 fn without_detour<'a>(
     start: &State<'a>,
     plan: &State<'a>,
@@ -169,7 +169,7 @@ fn without_detour<'a>(
             true => plan.layout.place(instance),
             false => step.to,
         };
-        // Where it goes back home, nothing has to be done at all.
+        // An instance that ends up on its original nodes needs no move.
         let is_there = state.layout.place(step.instance) == to;
         if !is_there && !state.bring(step.instance, to, options) {
             return None;

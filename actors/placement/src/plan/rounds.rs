@@ -1,4 +1,4 @@
-//! Plans that are made again and again, each from a part of the best one.
+//! The main loop of the planner, which repeatedly rebuilds the best plan.
 
 use super::cost::Cost;
 use super::order::{direct, ordered};
@@ -9,28 +9,28 @@ use crate::cluster::fraction;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::n1_optimum;
 
-/// From how many instances on two plans are made at the same time. With fewer that takes longer
-/// than one after the other, which can build on each other.
+/// The number of movable instances from which two plans are built in parallel. With fewer, it is
+/// faster to build them in sequence, because each can then improve on the last.
 const INSTANCES_FOR_TWO: usize = 400;
 
-/// How often each instance is looked at, in small clusters and at least.
+/// The visits per instance in the default budget, up to [`VISITS`] in total.
 const SWEEPS: (usize, usize) = (200, 20);
 
-/// How often instances are looked at all together before that is less for each: a few seconds.
+/// The cap on the visits that [`SWEEPS`] contributes. This many take a few seconds.
 const VISITS: usize = 1_000_000;
 
-/// How much more than in the end the score has to gain for each GiB at first, and then.
+/// The multiples of the cost weight that the early stages of a rebuild use, in order.
 const STAGES: [f64; 3] = [50.0, 10.0, 2.5];
 
-/// How much a score counts that is above the one to reach. Much: a plan that does not reach it is
-/// worth nothing in the end, however cheap it is.
+/// The weight of the distance from the target score. It is high because a plan that misses the
+/// target is discarded in the end, however cheap it is.
 const MISS_WEIGHT: f64 = 30.0;
 
-/// After which part of the search the plan of steepest descent is what others are made from, if
-/// none has reached its score.
+/// The fraction of the budget after which the search continues from the steepest descent plan, if
+/// no other plan has reached its score.
 const PATIENCE: f64 = 0.7;
 
-/// Scores closer than this are the same.
+/// Scores that differ by less than this are considered equal.
 const ROUNDING: f64 = 1e-9;
 
 /// The search for a plan.
@@ -39,11 +39,11 @@ pub(super) struct Rounds<'a> {
     options: &'a PlanOptions,
     searchers: Vec<Searcher<'a>>,
     best: State<'a>,
-    /// What steepest descent finds, where that does not take long.
+    /// The steepest descent plan, if it was computed.
     steepest: Option<State<'a>>,
-    /// Below this score nothing is gained any more.
+    /// The target score. A lower score earns no further credit.
     target: f64,
-    /// What the score has to gain for each GiB.
+    /// The required score gain per GiB.
     cost_weight: f64,
     n_visits_max: usize,
 }
@@ -73,7 +73,7 @@ impl<'a> Rounds<'a> {
         }
     }
 
-    /// What a plan is worth; less is better.
+    /// The value that the search minimizes.
     fn value(&self, plan: &State<'_>) -> f64 {
         let miss_weight = if self.steepest.is_some() { MISS_WEIGHT } else { 1.0 };
         let miss = (plan.score() - self.target).max(0.0);
@@ -81,7 +81,7 @@ impl<'a> Rounds<'a> {
     }
 
     pub(super) fn run(mut self, watcher: &dyn Watcher) -> State<'a> {
-        // With a score to reach, what it costs counts less than that.
+        // With a target from steepest descent, reaching it matters more than the cost.
         let last = if self.steepest.is_some() { 0.25 } else { 1.0 };
         let stages = STAGES.into_iter().chain([last]);
         let cost_weights: Vec<f64> = stages.map(|times| times * self.cost_weight).collect();
@@ -112,7 +112,7 @@ impl<'a> Rounds<'a> {
         self.finish()
     }
 
-    /// Lets each searcher make a plan.
+    /// Lets each searcher build a plan.
     fn rebuild(&mut self, cost_weights: &[f64], watcher: &dyn Watcher) {
         let start = self.start;
         let steps = self.best.steps.as_slice();
@@ -127,8 +127,8 @@ impl<'a> Rounds<'a> {
         }
     }
 
-    /// The best plan in the best order, or that of steepest descent if its score is lower or it
-    /// copies less.
+    /// Simplifies and reorders the best plan. The steepest descent plan takes its place if that has
+    /// a lower score or copies less.
     fn finish(self) -> State<'a> {
         let copied = |plan: &State<'_>| Cost::of_all(plan.cluster, &plan.steps).copied_mib;
         let is_worse = |steepest: &State<'_>| {

@@ -1,4 +1,4 @@
-//! Which moves are made at the same time.
+//! Scheduling of moves into sets that run in parallel.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ use crate::balance::{BalanceOptions, Step};
 use crate::cluster::{Cluster, Layout, fraction};
 use crate::index::NodeIdx;
 
-/// Up to how many moves times nodes the printed scores are those of all nodes summed up again: it
-/// takes less than a second. The running ones differ in the eighth digit where they are near zero.
+/// Up to this number of moves × nodes, each step's score is recomputed exactly, which takes under a
+/// second. The incremental scores differ in the eighth digit when they are close to zero.
 const EXACT_MAX: usize = 50_000_000;
 
-/// Sets of moves. Those of one have no node in common and can run at the same time; a set begins
-/// when the one before it is done.
+/// Sets of moves. The moves in a set share no node and can run in parallel. Each set starts when
+/// the previous one has finished.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule {
-    /// The sets, in their order; all moves one after the other are possible, too.
+    /// The sets, in execution order. Running all moves in sequence is also valid.
     pub sets: Vec<Vec<Step>>,
-    /// How long all of it takes if nodes copy as fast as was said.
+    /// The estimated total time at the given copy rate.
     pub duration: Duration,
 }
 
-/// A move with what it means for the others.
+/// A move and its dependencies.
 struct Job {
     nodes: Vec<NodeIdx>,
     mib: f64,
-    /// What it and the longest chain of those that wait for it copy.
+    /// The data transferred by this job and by the longest chain of jobs that wait for it.
     chain_mib: f64,
     n_before: usize,
     after: Vec<usize>,
@@ -56,8 +56,8 @@ fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
     jobs
 }
 
-/// Sets of jobs by their numbers, and what the largest of each copies, summed up. With `wait`, jobs
-/// that are larger than the one that the most others wait for are left for later.
+/// Groups the jobs into sets of indices, and returns the sum of each set's largest transfer in MiB.
+/// With `defer_large`, jobs that are larger than the next job on the critical path are postponed.
 fn sets(jobs: &[Job], wait: bool) -> (Vec<Vec<usize>>, f64) {
     let mut n_before: Vec<usize> = jobs.iter().map(|job| job.n_before).collect();
     let mut ready: Vec<usize> = (0..jobs.len()).filter(|&at| n_before[at] == 0).collect();
@@ -82,7 +82,7 @@ fn sets(jobs: &[Job], wait: bool) -> (Vec<Vec<usize>>, f64) {
     (sets, total)
 }
 
-/// Moves in their order, in sets of those that follow each other and have no node in common.
+/// Groups the jobs into sets without reordering them. A set ends when a node would be used twice.
 fn consecutive(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
     let mut sets: Vec<Vec<usize>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
@@ -101,8 +101,7 @@ fn consecutive(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
     (sets, total)
 }
 
-/// Schedules the moves of a plan so that they are done soon, when each node copies so much in a
-/// second.
+/// Schedules the moves of a plan to finish early, assuming that nodes copy `mib_per_second`.
 #[must_use]
 pub fn schedule(
     cluster: &Cluster,
@@ -126,8 +125,8 @@ pub fn schedule(
     Schedule { sets, duration: duration(jobs.iter().map(|job| job.mib).sum()) }
 }
 
-/// The moves in another order, with their scores; nothing if one is not possible then, or if the
-/// score is not lower after each set, and after each move than at the start.
+/// Replays the moves in the order of `sets` and recomputes their scores. Returns `None` if a move
+/// is infeasible, a set does not lower the score, or a move reaches the initial score.
 fn replay(
     mut state: State<'_>,
     steps: &[Step],

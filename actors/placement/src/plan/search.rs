@@ -1,4 +1,4 @@
-//! Instances that look for better places, one after the other.
+//! Randomized local search for better placements, one instance at a time.
 
 use super::Watcher;
 use super::cost::Cost;
@@ -8,17 +8,17 @@ use crate::balance::{BalanceOptions, Candidate, Offers, Search, Step};
 use crate::cluster::{Change, Demand, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Most targets that are looked at for one instance at a time. More find a better one, but each
-/// then has less time for the next instance.
+/// The maximum number of target nodes sampled per visit. More targets find better moves but leave
+/// time for fewer visits.
 const TARGETS_MAX: usize = 16;
 
-/// After how many instances it is asked whether to stop.
+/// The number of visits between two polls of the observer.
 const VISITS_BETWEEN_QUESTIONS: usize = 256;
 
-/// Most of a plan that is dropped to make another one.
+/// The largest fraction of a plan that a rebuild drops.
 const DROPPED_MAX: f64 = 0.6;
 
-/// The best of the moves of one instance, by score and cost.
+/// Tracks the best move of one instance, by score plus weighted cost.
 struct Best<'a> {
     state: &'a State<'a>,
     demand: &'a Demand,
@@ -41,7 +41,7 @@ impl Offers for Best<'_> {
     }
 }
 
-/// Looks at instances in random order, and at some nodes for each.
+/// Visits the instances in random order and tries a sample of nodes for each.
 pub(super) struct Searcher<'a> {
     pub(super) state: State<'a>,
     options: &'a BalanceOptions,
@@ -49,7 +49,7 @@ pub(super) struct Searcher<'a> {
     shortlist: Vec<NodeIdx>,
     order: Vec<InstanceIdx>,
     pub(super) dice: fastrand::Rng,
-    /// How often an instance was looked at so far.
+    /// The number of instance visits so far.
     pub(super) n_visits: usize,
 }
 
@@ -72,8 +72,8 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// Makes a plan: takes over part of the moves of another one, and lets instances look for
-    /// better places from there on, at first only for much gain for each GiB.
+    /// Builds a plan: replays a random part of `steps`, then searches for further moves with each
+    /// of the `cost_weights` in turn.
     pub(super) fn rebuild(
         &mut self,
         start: &State<'a>,
@@ -81,12 +81,12 @@ impl<'a> Searcher<'a> {
         (cost_weights, enough): (&[f64], f64),
         watcher: &dyn Watcher,
     ) {
-        // There may be nobody to look at, and that has to end, too.
+        // Count at least one visit, so that the search ends even without movable instances.
         self.n_visits += 1;
         self.state.clone_from(start);
         let dropped = DROPPED_MAX * self.dice.f64();
-        // Either any moves, or all that have to do with some nodes: what is left of those would
-        // keep others from coming there.
+        // Drop either random moves or all moves that involve certain nodes. If some of a node's
+        // moves remained, they would keep other instances from moving there.
         let by_node = self.dice.bool();
         let salt = self.dice.u64(..);
         let is_cleared =
@@ -106,8 +106,8 @@ impl<'a> Searcher<'a> {
         }
     }
 
-    /// Looks at each instance once, and makes the moves that gain enough for what they cost: so
-    /// much for each GiB. Ends where the score is good enough.
+    /// Visits each instance once and makes the moves that gain at least `cost_weight` per GiB.
+    /// Stops early when `target_score` is reached.
     fn descend(&mut self, cost_weight: f64, enough: f64, watcher: &dyn Watcher) {
         self.dice.shuffle(&mut self.order);
         let n_steps_max = self.options.n_moves_max.unwrap_or(usize::MAX);

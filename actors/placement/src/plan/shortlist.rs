@@ -1,31 +1,31 @@
-//! Which nodes are worth a closer look for an instance.
+//! Preselection of the most promising target nodes for an instance.
 //!
-//! What a node would do to the score is estimated to first order, which takes a tenth of the time
-//! of looking at the moves to it.
+//! A node's effect on the score is estimated to first order, which takes a tenth of the time needed
+//! to evaluate the moves to that node.
 
 use super::cost::Cost;
 use crate::cluster::{Cluster, Demand, Layout, Move, fraction};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{ALL, Estimate, Footprint, Outlook, PLAIN};
 
-/// How many nodes are looked at closely for a copy alone, and for the guest as well.
+/// The number of nodes shortlisted for the disks alone, and again for the disks and the guest.
 const CHOSEN: usize = 3;
 
-/// How much more a move may gain than it seems to.
+/// The factor by which a move's real gain may exceed the estimate.
 const SLACK: f64 = 1.5;
 
-/// An instance that may move.
+/// Shortlists target nodes for one instance.
 pub(super) struct Look<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) layout: &'a Layout,
     pub(super) outlook: &'a Outlook<'a>,
     pub(super) instance: InstanceIdx,
     pub(super) demand: &'a Demand,
-    /// What the score has to gain for each GiB.
+    /// The required score gain per GiB.
     pub(super) cost_weight: f64,
 }
 
-/// The few nodes with the lowest estimates, the lowest first.
+/// The nodes with the lowest estimates, in ascending order.
 struct Lowest([(f64, NodeIdx); CHOSEN]);
 
 impl Lowest {
@@ -48,7 +48,7 @@ impl Lowest {
 }
 
 impl Look<'_> {
-    /// Chooses some of the targets; says whether any move may gain what it costs.
+    /// Fills `shortlist` from `targets`. Returns whether any move might be worth its cost.
     pub(super) fn choose(&self, targets: &[NodeIdx], chosen: &mut Vec<NodeIdx>) -> bool {
         chosen.clear();
         if self.is_particular() {
@@ -117,12 +117,12 @@ impl Look<'_> {
         is_worth
     }
 
-    /// Whether a move that seems to raise the score by so much may be worth its cost.
+    /// Whether a move with this estimated change in the score might be worth its cost.
     fn is_worth(&self, rise: f64, how: Move) -> bool {
         -rise * SLACK > self.cost_weight * Cost::of(self.demand, how).weight_gib()
     }
 
-    /// Whether there may be more to gain than a better balance.
+    /// Whether a move might reduce penalties, which the estimates do not cover.
     fn is_particular(&self) -> bool {
         let is_troubled = |node: NodeIdx| {
             let capacity = self.cluster.capacity(node);

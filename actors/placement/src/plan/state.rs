@@ -1,4 +1,4 @@
-//! A layout whose score follows each change, with the moves that led there.
+//! A partial plan: the moves so far, the resulting layout, and its incrementally updated score.
 
 use super::cost::{Cost, move_between};
 use crate::balance::{BalanceOptions, Step};
@@ -6,17 +6,17 @@ use crate::cluster::{Change, Cluster, Layout, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::score::{Balance, Running};
 
-/// The least that a move has to gain: what is less may be rounding.
+/// The minimum gain of a move. Anything smaller may be a rounding error.
 pub(super) const GAIN_MIN: f64 = 1e-7;
 
-/// Where instances are, and how they came there.
+/// A layout and the moves that led to it.
 #[derive(Clone, Debug)]
 pub(super) struct State<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) layout: Layout,
     pub(super) running: Running,
     pub(super) steps: Vec<Step>,
-    /// What the steps cost.
+    /// The total cost of the steps, as computed by [`Cost::weight_gib`].
     pub(super) cost_gib: f64,
 }
 
@@ -30,13 +30,13 @@ impl<'a> State<'a> {
         self.running.outlook().present()
     }
 
-    /// Makes a change that is no step.
+    /// Applies a change without recording a step.
     pub(super) fn make(&mut self, change: &Change) {
         self.running.follow(self.cluster, &self.layout, change);
         self.layout.make(self.cluster, change);
     }
 
-    /// Makes a move.
+    /// Applies a move and records it as a step.
     pub(super) fn step(&mut self, how: Move, change: &Change) {
         let instance = change.instance;
         let from = self.layout.place(change.instance);
@@ -45,9 +45,9 @@ impl<'a> State<'a> {
         self.steps.push(Step { instance, how, from, to: change.place, score: self.score() });
     }
 
-    /// Whether an instance that is only planned would come to run beside one with the same
-    /// exclusion tag. Ganeti lets it, as long as it does not get worse; who then makes it has a
-    /// conflict.
+    /// Whether a forthcoming instance would move next to an instance with the same exclusion tag.
+    /// Ganeti allows this as long as the score does not get worse, but creating the instance then
+    /// causes a conflict.
     pub(super) fn collides(&self, instance: InstanceIdx, to: Place) -> bool {
         let demand = self.cluster.demand(instance);
         let from = self.layout.place(instance).primary;
@@ -57,8 +57,8 @@ impl<'a> State<'a> {
             && self.layout.residents[to.at()].n_conflicts(demand, 0) > 0
     }
 
-    /// Brings an instance to a place if one move does it that is allowed, possible, and lowers the
-    /// score.
+    /// Moves an instance to the placement `to` if a single move that is allowed and feasible gets
+    /// it there and lowers the score. Returns whether it moved.
     pub(super) fn bring(
         &mut self,
         instance: InstanceIdx,

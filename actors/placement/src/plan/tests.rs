@@ -1,4 +1,4 @@
-//! Plans for clusters that were made up: legal, worth each step, the same for the same seed.
+//! Checks that plans for random clusters are feasible, lower the score, and are deterministic.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,7 +12,7 @@ use crate::text::{SameNames, read};
 
 const SEEDS: std::ops::Range<u64> = 0..25;
 
-/// Enough to find something, few enough for tests without optimisation.
+/// A budget that finds some moves and is still fast in a debug build.
 fn quick() -> PlanOptions {
     PlanOptions { n_visits_max: Some(1000), ..PlanOptions::default() }
 }
@@ -21,7 +21,7 @@ fn score(made: &Made, plan: &Plan) -> f64 {
     Balance::new(&made.cluster, &plan.layout, &made.nodes).score()
 }
 
-/// Makes the moves one after the other, as Ganeti would, and returns the score at the end.
+/// Applies the moves in sequence, as Ganeti would, and returns the final score.
 #[track_caller]
 fn follow(made: &Made, steps: &[Step]) -> f64 {
     let mut layout = made.layout.clone();
@@ -107,7 +107,7 @@ fn the_same_seed_gives_the_same_plan() {
     }
 }
 
-/// Stops the search the n-th time that it asks.
+/// Stops the search after a given number of polls.
 struct Impatient {
     n_asked: AtomicUsize,
     n_asked_max: usize,
@@ -131,7 +131,7 @@ fn a_search_that_is_stopped_has_moves_that_can_be_made() {
 
 #[test]
 fn a_planned_instance_does_not_come_beside_another_one_with_its_tag() {
-    // The second node has more room, and as many instances with the tag as the first one.
+    // The second node has more free capacity and as many instances with the tag as the first.
     let file = "\
         default|g|preferred||\n\n\
         n1|65536|1024|56320|1000000|900000|16|N|g|1||N|0|1|1.0\n\

@@ -1,25 +1,25 @@
-//! Nodes that can be emptied at the same time.
+//! Partitioning of nodes into sets that can be emptied at the same time.
 
 use crate::cluster::{Change, Cluster, Layout};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Nodes that are empty together, and where the instances are then.
+/// Nodes that are empty at the same time, and the layout that achieves this.
 #[derive(Clone, Debug)]
 pub(super) struct Cleared {
     pub(super) nodes: Vec<NodeIdx>,
     pub(super) layout: Layout,
 }
 
-/// What leaves a node.
+/// A class of instances to move off a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaving {
-    /// Instances with a second node, to that one.
+    /// DRBD primary instances, which fail over to their secondary node.
     Redundant,
-    /// Instances with disks that all nodes see, to any of them.
+    /// Instances on shared storage, which can migrate to any node.
     Shared,
-    /// All instances without a second node, to any that can take them.
+    /// All instances without a secondary node. They move to any node where they fit.
     Singles,
-    /// The copies of instances.
+    /// DRBD secondary instances, which get a new secondary node.
     Copies,
 }
 
@@ -37,8 +37,8 @@ impl Leaving {
         }
     }
 
-    /// Moves an instance to its second node, or to the first one that can take it, and tells how
-    /// that is put back. The second node is in another group than the one that is emptied.
+    /// Moves an instance to its secondary node, or to the first of `targets` where it fits, and
+    /// returns the change that undoes this. The secondary node is never emptied at the same time.
     fn carry(
         self,
         cluster: &Cluster,
@@ -61,23 +61,23 @@ impl Leaving {
     }
 }
 
-/// How nodes are emptied.
+/// Which instances to move off nodes, and where they may go.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Emptying<'a> {
-    /// Nodes that are online.
+    /// The online nodes.
     pub(super) targets: &'a [NodeIdx],
-    /// What leaves each, one after the other.
+    /// The classes of instances to move off each node, in order.
     pub(super) leaving: &'a [Leaving],
-    /// Whether what nodes keep free is used only where there is no other way.
+    /// Whether to exceed a target's soft limits only if no other target fits.
     pub(super) is_careful: bool,
 }
 
 impl Emptying<'_> {
-    /// Cuts nodes into groups of which all that has to leave fits elsewhere, and hands them over
-    /// one by one.
+    /// Partitions `nodes` into sets whose instances fit on the remaining nodes, and passes each set
+    /// to `on_set`.
     ///
     /// # Errors
-    /// `stuck` if that of one node does not fit, and what `found` says.
+    /// `error` if a node cannot be emptied even on its own, or the error that `on_set` returns.
     pub(super) fn cut<E>(
         &self,
         cluster: &Cluster,
@@ -97,8 +97,8 @@ impl Emptying<'_> {
         Ok(())
     }
 
-    /// Empties one node after the other, where that is possible, into those that stay, and leaves
-    /// the others in the list.
+    /// Empties as many of `nodes` as possible, one at a time, onto the nodes that stay in service.
+    /// The nodes that could not be emptied remain in `nodes`.
     fn clear(&self, cluster: &Cluster, layout: &Layout, nodes: &mut Vec<NodeIdx>) -> Cleared {
         let mut cleared = Cleared { nodes: Vec::new(), layout: layout.clone() };
         let mut is_clear = vec![false; layout.loads.len()];
@@ -117,8 +117,8 @@ impl Emptying<'_> {
         cleared
     }
 
-    /// Moves each instance to the first node that can take it. If there is none for one of them,
-    /// all stay.
+    /// Moves each instance to the first node where it fits. If one instance fits nowhere, rolls
+    /// back all moves and returns `None`.
     fn empty(
         &self,
         cluster: &Cluster,
@@ -142,7 +142,7 @@ impl Emptying<'_> {
                     continue;
                 }
                 back.iter().rev().for_each(|change| layout.make(cluster, change));
-                // Not only the same instances, but in the same order.
+                // Also restore the order of the node's instances.
                 (layout.loads[node.at()], layout.residents[node.at()]) = before;
                 return None;
             }
@@ -151,7 +151,7 @@ impl Emptying<'_> {
     }
 }
 
-/// Migrates all instances with a second node to it; nothing if one does not fit there.
+/// Fails over the DRBD primary instances of the nodes. Returns `None` if one does not fit.
 pub(super) fn migrate_off(cluster: &Cluster, mut cleared: Cleared) -> Option<Cleared> {
     for &node in &cleared.nodes {
         for instance in Leaving::Redundant.residents(cluster, &cleared.layout, node) {

@@ -1,11 +1,11 @@
-//! Colours for the nodes of a graph, so that neighbours differ, found by greedy heuristics.
+//! Greedy graph colouring.
 
 use super::Graph;
 
-/// One way to find colours, and what it found.
+/// The result of one colouring heuristic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Colouring {
-    /// The way.
+    /// Ganeti's name for the heuristic.
     pub name: &'static str,
     /// The vertices of each colour.
     pub groups: Vec<Vec<usize>>,
@@ -21,13 +21,13 @@ impl Colouring {
     }
 }
 
-/// How many colours these vertices have, if all up to the highest are in use.
+/// The number of colours, assuming that they are numbered without gaps.
 fn n_colours(colours: &[usize]) -> usize {
     colours.iter().max().map_or(0, |most| most + 1)
 }
 
-/// The three heuristics of `hroller`: by the number of edges, by the colours of neighbours, and by
-/// the number of neighbours with a colour.
+/// Runs the three heuristics of `hroller`: largest degree first, DSATUR, and most coloured
+/// neighbours first.
 pub(super) fn colourings(graph: &Graph) -> [Colouring; 3] {
     [
         Colouring::of_colours("LF", &by_degree(graph)),
@@ -58,13 +58,14 @@ fn by_degree(graph: &Graph) -> Vec<usize> {
     colours.into_iter().flatten().collect()
 }
 
-/// Next comes the vertex whose neighbours have the most colours, or of which the most have one;
-/// then the one with the most edges, then the last.
+/// Repeatedly colours the vertex with the most distinct colours among its neighbours (with
+/// `count_once`) or with the most coloured neighbours. Ties go to the highest degree, then to the
+/// last vertex.
 fn dynamic(graph: &Graph, count_once: bool) -> Vec<usize> {
     const SEEN_ONE: u64 = 1 << 32;
     let mut colours = vec![None; graph.len()];
     let mut seen: Vec<Vec<usize>> = vec![Vec::new(); graph.len()];
-    // Each step goes through all keys, so one is a single number, and zero if the vertex is done.
+    // Each step scans all keys, so a key packs both criteria into one number. Zero means coloured.
     let mut keys: Vec<u64> =
         graph.neighbours.iter().map(|neighbours| SEEN_ONE + neighbours.len() as u64).collect();
     while let Some(&highest) = keys.iter().max().filter(|&&key| key > 0)

@@ -1,30 +1,30 @@
-//! Nodes that cannot be rebooted together.
+//! The conflict graph of nodes that cannot be rebooted together.
 
 use crate::cluster::{Cluster, Layout};
 use crate::index::NodeIdx;
 
-/// Nodes with edges between those that are in each other's way.
+/// A graph with an edge between nodes that must not be rebooted at the same time.
 ///
-/// An edge is there as often as there are instances for it, and a node may have one to itself:
-/// Ganeti colours nodes in the order of their edges, all counted.
+/// There is one edge per instance, so edges can repeat, and a node can have an edge to itself. They
+/// all count toward the degree, by which Ganeti orders the nodes for colouring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Graph {
-    /// The first node. All up to the last one are in the graph, those that do not matter without
-    /// edges.
+    /// The node of vertex 0. The vertices cover a contiguous range of nodes; nodes that were not
+    /// selected have no edges.
     pub(super) first: NodeIdx,
     pub(super) neighbours: Vec<Vec<usize>>,
-    /// Which of them matter.
+    /// For each vertex, whether its node was selected for the reboot.
     pub(super) is_chosen: Vec<bool>,
 }
 
 impl Graph {
-    /// How many nodes it has.
+    /// The number of vertices.
     #[must_use]
     pub fn len(&self) -> usize {
         self.neighbours.len()
     }
 
-    /// Whether it has none.
+    /// Whether the graph has no vertices.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.neighbours.is_empty()
@@ -38,14 +38,14 @@ impl Graph {
         node.at().checked_sub(self.first.at()).filter(|&vertex| vertex < self.len())
     }
 
-    /// Whether a node is one of those that were asked for.
+    /// Whether a node was selected for the reboot.
     pub(super) fn has_chosen(&self, node: NodeIdx) -> bool {
         self.vertex(node).is_some_and(|vertex| self.is_chosen[vertex])
     }
 }
 
-/// The graph of some nodes, in their order; nothing without nodes. If all guests are stopped for
-/// it, none of them has to go anywhere.
+/// Builds the conflict graph of `nodes`, which must be in index order. Returns `None` if there are
+/// no nodes. With `guests_stop`, guests are shut down instead of migrated.
 #[must_use]
 pub fn reboot_graph(
     cluster: &Cluster,
@@ -75,7 +75,7 @@ pub fn reboot_graph(
     let is_chosen = is_in[first.at()..=last.at()].to_vec();
     let mut graph = Graph { first, neighbours, is_chosen };
     if !guests_stop {
-        // Which vertices are neighbours of the one at hand; it is cleared after each.
+        // Scratch space that marks the neighbours of one vertex at a time.
         let mut is_near = vec![false; graph.len()];
         for node in cluster.nodes() {
             let primaries = layout.secondaries(node).map(|i| layout.place(i).primary);
@@ -90,7 +90,7 @@ pub fn reboot_graph(
 }
 
 impl Graph {
-    /// Connects all of these with each other and themselves, where they are not yet.
+    /// Adds the missing edges between all of `nodes`, including an edge from each to itself.
     fn join_all(&mut self, nodes: &[NodeIdx], is_near: &mut [bool]) {
         let vertices = || nodes.iter().map(|node| node.at() - self.first.at());
         for a in vertices() {

@@ -1,4 +1,4 @@
-//! Nodes that can be rebooted together.
+//! Computation of reboot groups: sets of nodes that can be rebooted together.
 
 use thiserror::Error;
 
@@ -8,41 +8,41 @@ use super::{Colouring, Graph};
 use crate::cluster::{Cluster, Layout, Place};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Which instances without a second node leave a node before it is rebooted. The others are down
-/// for a while.
+/// Which instances without a secondary node are moved off a node before its reboot. The others are
+/// down during the reboot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Singles {
-    /// All of them.
+    /// All of them move.
     #[default]
     All,
-    /// Those with disks that other nodes see: they only migrate.
+    /// Only instances on shared storage move, because they need no disk copy.
     Shared,
-    /// None.
+    /// None of them move.
     None,
 }
 
-/// What has to leave a node before it is rebooted.
+/// What to move off a node before its reboot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leave {
-    /// Of the instances without a second node.
+    /// Which instances without a secondary node to move.
     pub singles: Singles,
-    /// Also the copies of instances.
+    /// Whether to also move the DRBD replicas, which evacuates the node completely.
     pub copies: bool,
 }
 
-/// Why there are no groups of nodes.
+/// Why the nodes cannot be divided into reboot groups.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Stuck {
-    /// Instances without a second node fit nowhere else.
+    /// Instances without a secondary node fit nowhere else.
     #[error("Not enough capacity to move non-redundant instances")]
     NonRedundant,
-    /// Instances with shared disks fit on no other node.
+    /// Instances on shared storage fit on no other node.
     #[error("Not enough capacity to move instances with shared storage")]
     Shared,
-    /// Instances do not fit on their second node.
+    /// Instances do not fit on their secondary node.
     #[error("Failed to migrate instances off nodes")]
     Migration,
-    /// Copies of instances fit nowhere else.
+    /// DRBD replicas fit nowhere else.
     #[error("Not enough capacity to move secondaries")]
     Copies,
 }
@@ -50,26 +50,26 @@ pub enum Stuck {
 /// Nodes that can be rebooted at the same time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebootGroup {
-    /// The nodes.
+    /// The members of the group. The master, if present, is last.
     pub nodes: Vec<NodeIdx>,
-    /// Where instances have to go before, those aside that only change the roles of their nodes.
+    /// The new placements needed before the reboot, not counting plain failovers.
     pub moves: Vec<(InstanceIdx, Place)>,
 }
 
-/// All groups.
+/// The result of [`reboot_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebootGroups {
-    /// The largest first, and at the end the one with the master, which is last in it.
+    /// The groups, largest first, except that the master's group is last.
     pub groups: Vec<RebootGroup>,
-    /// What each heuristic found.
+    /// The result of each colouring heuristic.
     pub colourings: [Colouring; 3],
 }
 
-/// Cuts the nodes of a graph into groups. There are no more than `hroller` finds, but fewer may be
-/// possible.
+/// Divides the nodes of a graph into reboot groups. The result has no more groups than Ganeti's
+/// `hroller` finds, but it need not be minimal.
 ///
 /// # Errors
-/// If what has to leave fits nowhere.
+/// [`Stuck`], naming the class of instances that fits on no other node.
 pub fn reboot_groups(
     cluster: &Cluster,
     layout: &Layout,
@@ -77,19 +77,19 @@ pub fn reboot_groups(
     leave: Leave,
 ) -> Result<RebootGroups, Stuck> {
     let colourings = colourings(graph);
-    // The first one of equals: scripts know the groups of `hroller`.
+    // On a tie, take the first colouring, because scripts expect the groups of Ganeti's `hroller`.
     let best = colourings.iter().min_by_key(|colouring| colouring.groups.len());
     let best = best.unwrap_or(&colourings[0]);
     let groups = Emptier::new(cluster, layout, graph, leave).groups(best)?;
     Ok(RebootGroups { groups: ordered(cluster, groups), colourings })
 }
 
-/// Empties the nodes of each colour, in one group or more.
+/// Splits each colour class into groups whose nodes can be emptied together.
 struct Emptier<'a> {
     cluster: &'a Cluster,
     layout: &'a Layout,
     graph: &'a Graph,
-    /// Nodes that are online.
+    /// The online nodes.
     targets: Vec<NodeIdx>,
     leave: Leave,
 }
@@ -101,7 +101,7 @@ impl<'a> Emptier<'a> {
         Self { cluster, layout, graph, targets, leave }
     }
 
-    /// The groups of `hroller`, unless emptying each node completely gives fewer.
+    /// Returns the groups of Ganeti's `hroller`, unless emptying node by node gives fewer.
     fn groups(&self, colouring: &Colouring) -> Result<Vec<RebootGroup>, Stuck> {
         let classes = self.chosen(colouring);
         let mut best = self.in_turn(&classes);
@@ -111,7 +111,7 @@ impl<'a> Emptier<'a> {
         {
             best = Ok(groups);
         }
-        // Ganeti also empties nodes that nobody asked for, which can make room for the others.
+        // Ganeti also empties nodes that were not selected, which can free capacity for the others.
         if best.is_err() {
             best = self.in_turn(&self.classes(colouring)).map(|groups| self.without_others(groups));
         }
@@ -123,7 +123,7 @@ impl<'a> Emptier<'a> {
         colouring.groups.iter().map(nodes).collect()
     }
 
-    /// Only nodes that were asked for.
+    /// The colour classes, restricted to the selected nodes.
     fn chosen(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
         let mut classes = self.classes(colouring);
         classes.iter_mut().for_each(|nodes| nodes.retain(|&node| self.graph.has_chosen(node)));
@@ -138,8 +138,8 @@ impl<'a> Emptier<'a> {
         groups
     }
 
-    /// The way of `hroller`: first the instances without a second node leave all nodes of a group,
-    /// then the others, then the copies.
+    /// The method of Ganeti's `hroller`: first the instances without a secondary leave all nodes of
+    /// a group, then the DRBD instances fail over, and then the replicas move.
     fn in_turn(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
         let cluster = self.cluster;
         let before = self.layout;
@@ -171,8 +171,8 @@ impl<'a> Emptier<'a> {
         Ok(groups)
     }
 
-    /// One node after the other is emptied of everything, so that the instances without a second
-    /// node do not take the room that others need on theirs. Ganeti finds no groups then.
+    /// Empties one node completely before the next, so that instances without a secondary do not
+    /// take the memory that DRBD instances need for a failover. Ganeti fails in that case.
     fn together(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
         let leaving: &[Leaving] = match self.leave.singles {
             Singles::All => &[Leaving::Redundant, Leaving::Singles, Leaving::Copies],
@@ -195,7 +195,7 @@ impl<'a> Emptier<'a> {
     }
 }
 
-/// Large groups first, and the master at the very end.
+/// Sorts large groups first and the master last.
 fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
     let is_master = |node: &NodeIdx| cluster.description.node(*node).is_master;
     groups.iter_mut().for_each(|group| group.nodes.sort_by_key(is_master));
@@ -204,7 +204,7 @@ fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> 
     groups
 }
 
-/// Instances that are on other nodes than before; not those that only changed the roles of theirs.
+/// The instances whose nodes have changed, except those that only swapped primary and secondary.
 fn moved(cluster: &Cluster, before: &Layout, after: &Layout) -> Vec<(InstanceIdx, Place)> {
     let is_moved = |instance: InstanceIdx| {
         let place = |layout: &Layout| {

@@ -1,9 +1,9 @@
-//! Which nodes can be rebooted at the same time (`hroller`).
+//! Rolling reboots: which nodes can be rebooted at the same time (`hroller`).
 //!
-//! Two nodes cannot if one has the copy of an instance that runs on the other; and, unless all
-//! guests are stopped, if guests of both would migrate to the same node. That is a graph, and a
-//! group is what has one colour in it. Groups are then cut where instances that have no copy would
-//! not fit elsewhere.
+//! Two nodes conflict if they are the primary and the secondary of an instance. Unless all guests
+//! are stopped, they also conflict if guests from both would migrate to the same node. The
+//! conflicts form a graph, and each colour of that graph is a reboot group. A group is split
+//! further if its non-redundant instances do not fit on the other nodes.
 
 mod clear;
 mod colours;

@@ -9,7 +9,7 @@ use crate::dice::{Made, made};
 use crate::index::NodeIdx;
 use crate::text::{SameNames, read};
 
-/// A graph of this many vertices with an edge where the dice want one.
+/// A graph with `n` vertices and an edge wherever `has_edge` returns true.
 fn graph(n: usize, mut has_edge: impl FnMut(usize, usize) -> bool) -> Graph {
     let mut neighbours = vec![Vec::new(); n];
     for a in 0..n {
@@ -48,7 +48,7 @@ fn each_heuristic_gives_neighbours_different_colours() {
     }
 }
 
-/// Whether two nodes can be rebooted together, asked of the instances themselves.
+/// Whether two nodes can be rebooted together, computed directly from the instances.
 fn are_apart(made: &Made, a: NodeIdx, b: NodeIdx, guests_stop: bool) -> bool {
     let mirrored = || {
         let demands = made.cluster.instances().map(|i| (made.cluster.demand(i), i));
@@ -101,8 +101,8 @@ fn described(text: &str) -> (Cluster, Layout) {
     (cluster, layout)
 }
 
-/// An instance of 6 GB with its copy on the second node, and one of 5 GB without a copy. The second
-/// node has room for one of them.
+/// A DRBD instance of 6 GB with its replica on the second node, and a plain instance of 5 GB. The
+/// second node has enough memory for only one of them.
 const CROWDED: &str = "\
 default|g|preferred||
 
@@ -133,7 +133,7 @@ fn a_node_is_emptied_without_taking_the_room_that_its_own_guests_need() {
     assert_eq!(goes_to(1), Some((nodes[2], None)), "the second node needs its room");
 }
 
-/// The second node of the large instance has no room for it as long as another one is there.
+/// The DRBD instance can fail over to its secondary node only after the other instance has left it.
 const IN_THE_WAY: &str = "\
 default|g|preferred||
 
@@ -161,8 +161,8 @@ fn nodes_between_those_asked_for_are_emptied_where_that_makes_room() {
     assert_eq!(nodes, asked);
 }
 
-/// When the first node is empty, the second one has no room for the large instance of the third,
-/// but for the small ones.
+/// After the first node is emptied, the second node can take the third node's small instances but
+/// not its large one.
 const TOO_LARGE: &str = "\
 default|g|preferred||
 
@@ -191,7 +191,7 @@ fn nothing_leaves_a_node_that_cannot_be_emptied() {
     assert_eq!(moved, [0]);
 }
 
-/// Of the instances on the first node one has disks that all nodes see.
+/// The first node has one instance on shared storage and one on local storage.
 const SHARED: &str = "\
 default|g|preferred||
 

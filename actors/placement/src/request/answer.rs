@@ -1,4 +1,4 @@
-//! What an iallocator answers.
+//! The response of an iallocator.
 
 use serde::Serialize;
 
@@ -6,96 +6,98 @@ use crate::cluster::{Cluster, Move};
 use crate::evacuate::Evacuation;
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// How long a guest has to stop before it is made to.
+/// How long a guest may take to shut down before it is killed.
 const SHUTDOWN_TIMEOUT_S: u32 = 120;
 
-/// An answer. It is written in the order of its fields, as scripts match it.
+/// An iallocator response. The fields are serialized in this order, because scripts match the text.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Answer {
-    /// Whether there is a result.
+    /// Whether the request was fulfilled.
     pub success: bool,
-    /// What was tried, for people.
+    /// A human-readable summary.
     pub info: String,
-    /// Names of nodes, or what has to be done.
+    /// The chosen nodes or the jobs to run.
     pub result: Answered,
 }
 
-/// The result, by what was asked for.
+/// The result of a request. Its format depends on the request type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Answered {
-    /// Nodes of an instance.
+    /// The nodes for `allocate` or `relocate`. Empty if the request failed.
     Nodes(Vec<String>),
-    /// A second node.
+    /// The node for `allocate-secondary`.
     Node(String),
-    /// Instances with their nodes, and those that have no place, with the reasons.
+    /// For `multi-allocate`: the allocated instances with their nodes, and the failed instances
+    /// with the reasons.
     Many(Vec<(String, Vec<String>)>, Vec<(String, String)>),
-    /// Instances with their new group and nodes, those that stay, and what has to be done.
+    /// For `node-evacuate` and `change-group`: the moved instances with their new group and nodes,
+    /// the failed instances with the reasons, and the jobs to run.
     Moved(Vec<(String, String, Vec<String>)>, Vec<(String, String)>, Vec<Job>),
 }
 
-/// Opcodes that have to be done one after the other (X161).
+/// Opcodes that must run in sequence.
 pub type Job = Vec<Opcode>;
 
-/// An opcode, with all parameters that Ganeti's tools write.
+/// An opcode, with all the parameters that Ganeti's htools write.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "OP_ID")]
 pub enum Opcode {
-    /// Moves a running guest; fails it over if it does not run.
+    /// Live-migrates an instance, or fails it over if it is not running.
     #[serde(rename = "OP_INSTANCE_MIGRATE")]
     Migrate {
-        /// Who.
+        /// The instance to migrate.
         instance_name: String,
-        /// Where to, with disks that are everywhere.
+        /// The target node. Set only for instances on shared storage.
         #[serde(skip_serializing_if = "Option::is_none")]
         target_node: Option<String>,
-        /// Whether its memory may be changed for that.
+        /// Whether the guest's memory may be reduced to fit the target.
         allow_runtime_changes: bool,
-        /// Whether the policy of the target counts.
+        /// Whether to ignore the target's instance policy.
         ignore_ipolicy: bool,
-        /// Whether to clear up after a failed one.
+        /// Whether to clean up after a failed migration instead.
         cleanup: bool,
-        /// Whether to stop it if it cannot migrate.
+        /// Whether to fall back to a failover if migration is not possible.
         allow_failover: bool,
-        /// Whether the versions of hypervisors may differ.
+        /// Whether the hypervisor versions may differ.
         ignore_hvversions: bool,
     },
-    /// Stops it and starts it elsewhere.
+    /// Stops an instance and starts it on another node.
     #[serde(rename = "OP_INSTANCE_FAILOVER")]
     Failover {
-        /// Who.
+        /// The instance to fail over.
         instance_name: String,
-        /// How long it may take to stop.
+        /// How many seconds the guest may take to shut down.
         shutdown_timeout: u32,
-        /// Whether its disks may differ.
+        /// Whether to proceed even if the replica is out of sync.
         ignore_consistency: bool,
-        /// Where to, with disks that are everywhere.
+        /// The target node. Set only for instances on shared storage.
         #[serde(skip_serializing_if = "Option::is_none")]
         target_node: Option<String>,
-        /// Whether the policy of the target counts.
+        /// Whether to ignore the target's instance policy.
         ignore_ipolicy: bool,
-        /// Whether to clear up after a failed one.
+        /// Whether to clean up after a failed failover instead.
         cleanup: bool,
     },
-    /// Copies its disks to another secondary node.
+    /// Copies an instance's disks to a new secondary node.
     #[serde(rename = "OP_INSTANCE_REPLACE_DISKS")]
     ReplaceDisks {
-        /// Who.
+        /// The instance whose disks are copied.
         instance_name: String,
-        /// Whether to give the old disks up before the new ones are complete.
+        /// Whether to release the old disks before the new ones are in sync.
         early_release: bool,
-        /// Whether the policy of the target counts.
+        /// Whether to ignore the target's instance policy.
         ignore_ipolicy: bool,
-        /// What is replaced.
+        /// Always `replace_new_secondary`.
         mode: &'static str,
-        /// Which disks; all if there is none.
+        /// Always empty, which selects all disks.
         disks: [u32; 0],
-        /// Where to.
+        /// The new secondary node.
         remote_node: String,
     },
 }
 
-/// The opcodes of moves of one instance.
+/// Translates the moves of one instance into opcodes.
 #[must_use]
 pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job {
     let instance = cluster.description.instance(instance);

@@ -1,4 +1,4 @@
-//! The cluster in a request.
+//! Parsing of the cluster data in an iallocator request.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::description::{
 use crate::index::{GroupIdx, NodeIdx};
 use crate::json::{Json, JsonError, Object, policy};
 
-/// Reads everything but the request itself.
+/// Parses everything in the message except its `request` field.
 pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonError> {
     let mut description = Description::default();
     let mut groups = BTreeMap::new();
@@ -49,7 +49,7 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
     Ok(description)
 }
 
-/// Notes a name, which nothing else of its kind may have.
+/// Inserts a name, or fails if it is a duplicate.
 fn once<'a, T>(
     known: &mut BTreeMap<&'a str, T>,
     name: &'a str,
@@ -85,7 +85,7 @@ fn read_node(
     let exclusive_storage = parameters.flag("exclusive_storage")?;
     let is_live = !node.flag("offline")? && node.flag_or("vm_capable", true)?;
     let is_drained = node.flag("drained")?;
-    // What a node that does not answer has is not in the request.
+    // The request has no resource data for nodes that are offline or not VM-capable.
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
     let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
     let n_spindles = if exclusive_storage {
@@ -110,7 +110,7 @@ fn read_node(
     })
 }
 
-/// Reads what instances of the cluster and new ones have in common.
+/// Parses the fields that existing and new instances have in common.
 pub(super) fn read_instance(name: &str, instance: &Object<'_>) -> Result<Instance, JsonError> {
     let mut disks = Vec::new();
     for disk in instance.list("disks")? {

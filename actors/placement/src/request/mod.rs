@@ -1,4 +1,4 @@
-//! The protocol of iallocators (X150 to X163): a request with the whole cluster in, an answer out.
+//! The iallocator protocol: a request that describes the whole cluster, and its response.
 
 mod answer;
 mod cluster;
@@ -13,58 +13,58 @@ use crate::description::{Description, Instance};
 use crate::evacuate::EvacuateMode;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
 
-/// An instance that is to be made.
+/// An instance to allocate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewInstance {
-    /// What it is like. Its nodes mean nothing yet.
+    /// The instance's specification. Its `primary` and `secondary` are placeholders.
     pub instance: Instance,
-    /// How many nodes it needs.
+    /// The number of nodes that the instance needs: 1, or 2 for DRBD.
     pub n_nodes: usize,
-    /// The group that it has to go to.
+    /// The name or UUID of the required group. `None` allows any group.
     pub group: Option<String>,
-    /// The only nodes that it may go to.
+    /// If set, only these nodes may be used.
     pub restrict_to: Option<Vec<String>>,
 }
 
-/// What is asked for.
+/// An iallocator request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// A place for a new instance.
+    /// Find nodes for a new instance.
     Allocate(Box<NewInstance>),
-    /// Places for many new instances.
+    /// Find nodes for several new instances.
     MultiAllocate(Vec<NewInstance>),
-    /// A second node for an instance that has one.
+    /// Find a secondary node for an instance that has none.
     AllocateSecondary(InstanceIdx),
-    /// Another secondary node, or another primary one with disks that are everywhere.
+    /// Find a new secondary node, or a new primary node for an instance on shared storage.
     Relocate {
-        /// Who.
+        /// The instance to relocate.
         instance: InstanceIdx,
-        /// How many nodes are to be found: one.
+        /// The number of nodes to find. Only 1 is supported.
         n_nodes: i64,
         /// The nodes to leave.
         from: Vec<NodeIdx>,
     },
-    /// Other nodes of the same group.
+    /// Move instances to other nodes of their group.
     NodeEvacuate {
-        /// Who.
+        /// The instances to move.
         instances: Vec<InstanceIdx>,
-        /// Off which nodes.
+        /// Which of their nodes they must leave.
         mode: EvacuateMode,
     },
-    /// Nodes of another group.
+    /// Move instances to another group.
     ChangeGroup {
-        /// Who.
+        /// The instances to move.
         instances: Vec<InstanceIdx>,
-        /// To which groups; to any other if there is none.
+        /// The allowed target groups. Empty means any other group.
         groups: Vec<GroupIdx>,
     },
 }
 
-/// A request with the cluster that it is about.
+/// The complete input of an iallocator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Asked {
-    /// The cluster.
+    /// The state of the cluster.
     pub description: Description,
-    /// The request.
+    /// What the allocator is asked to do.
     pub request: Request,
 }

@@ -1,4 +1,4 @@
-//! From a document to a request.
+//! Parsing of iallocator requests.
 
 use super::cluster::{read_cluster, read_instance};
 use super::{Asked, NewInstance, Request};
@@ -7,10 +7,10 @@ use crate::evacuate::EvacuateMode;
 use crate::index::{InstanceIdx, NodeIdx};
 use crate::json::{Json, JsonError, Object};
 
-/// Reads what an iallocator is given.
+/// Parses the JSON input of an iallocator.
 ///
 /// # Errors
-/// When it is not of the protocol, or contradicts itself.
+/// [`JsonError`] if the input is malformed or refers to an unknown group, node or instance.
 pub fn read(text: &[u8]) -> Result<Asked, JsonError> {
     let document = Json::read(text)?;
     let message = Object::new("Parsing input IAllocator message", &document)?;
@@ -69,7 +69,7 @@ fn read_request(request: &Object<'_>, description: &Description) -> Result<Reque
     }
 }
 
-/// An instance that is to be made. Its group is that of the whole request.
+/// Parses an instance to allocate. Its group comes from the enclosing `request`.
 fn read_new(new: &Object<'_>, request: &Object<'_>) -> Result<NewInstance, JsonError> {
     let name = new.text("name")?;
     let n_nodes = match new.whole("required_nodes")? {

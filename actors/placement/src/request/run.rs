@@ -1,4 +1,4 @@
-//! From a request to its answer.
+//! Execution of iallocator requests.
 
 use super::answer::{Answer, Answered};
 use super::{NewInstance, Request};
@@ -10,7 +10,7 @@ use crate::description::Mirroring;
 use crate::evacuate::{EvacuateError, EvacuateMode, change_group, evacuate};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// Answers a request. The cluster and the layout are then those after what is answered.
+/// Answers a request and applies the result to `cluster` and `layout`.
 pub fn run(
     cluster: &mut Cluster,
     layout: &mut Layout,
@@ -36,7 +36,7 @@ pub fn run(
     answer.unwrap_or_else(|failure| Answer::failure(&failure.to_string()))
 }
 
-/// Why a request cannot be fulfilled, in Ganeti's words.
+/// Why a request cannot be fulfilled. The messages are Ganeti's.
 #[derive(Debug, thiserror::Error)]
 enum RequestFailure {
     #[error(transparent)]
@@ -68,7 +68,7 @@ impl Desk<'_> {
         place.nodes().map(name).collect()
     }
 
-    /// Finds a place for one instance, and puts it there.
+    /// Allocates one instance and applies its placement to the layout.
     fn place(&mut self, new: &NewInstance, dedicated: bool) -> Result<Allocated, AllocateError> {
         let instance = self.cluster.add_instance(new.instance.clone());
         let wanted = Wanted { instance, n_nodes: new.n_nodes, group: new.group.clone() };

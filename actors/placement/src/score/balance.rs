@@ -1,33 +1,33 @@
-//! The exact score of some nodes.
+//! The exact score of a set of nodes.
 
 use super::metrics::{Counts, LANES, Lanes, METRICS, N_METRICS, RESERVED, lanes_of, values};
 use super::pairs::Pairs;
 use crate::cluster::{Change, Cluster, Demand, Layout, fraction};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// In place of a row: the node is none of those that are looked at.
+/// The row number of a node that is not scored.
 const OUTSIDE: u32 = u32::MAX;
 
-/// In place of a row: the node is offline.
+/// The row number of an offline node.
 const OFFLINE: u32 = u32::MAX - 1;
 
-/// How some nodes of a cluster are balanced, usually those of a group.
+/// The data behind the exact score of a set of nodes, usually a node group.
 ///
-/// Sums are made in the order of the nodes, as Ganeti's tools do: another order gives another last
-/// digit, and that decides between moves that are equally good.
+/// Sums are computed in node order, as in Ganeti's htools. Another order would change the last
+/// digit, which breaks ties between equally good moves.
 #[derive(Clone, Debug)]
 pub struct Balance {
-    /// What is measured of each online node.
+    /// The measurements of each online node.
     pub(super) rows: Vec<Lanes>,
     row_of: Vec<u32>,
     pub(super) counts: Counts,
     pub(super) pairs: Pairs,
-    /// Whether some of what is measured is the same for all nodes as something else.
+    /// Whether some lanes duplicate others, so that only the first lanes of each half are needed.
     pub(super) is_plain: bool,
 }
 
 impl Balance {
-    /// Measures nodes, which are in their order.
+    /// Measures `nodes`, which must be in index order.
     #[must_use]
     pub fn new(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
         let mut balance = Self {
@@ -53,29 +53,29 @@ impl Balance {
         balance
     }
 
-    /// The row of an online node that is looked at.
+    /// The row of a node, or `None` if the node is offline or not scored.
     pub(super) fn row(&self, node: NodeIdx) -> Option<usize> {
         let row = self.row_of[node.at()];
         (row < OFFLINE).then_some(row as usize)
     }
 
-    /// What is measured of an online node that is looked at.
+    /// The measurements of a node, or `None` if the node is offline or not scored.
     #[inline]
     pub(super) fn lanes(&self, node: NodeIdx) -> Option<&Lanes> {
         self.rows.get(self.row_of[node.at()] as usize)
     }
 
-    /// Whether some lanes say the same as others.
+    /// Whether only the first lanes of each half are needed.
     pub(crate) fn is_plain(&self) -> bool {
         self.is_plain
     }
 
-    /// Whether a node counts.
+    /// Whether a node is one of the scored nodes.
     pub(super) fn counts(&self, node: NodeIdx) -> bool {
         self.row_of[node.at()] != OUTSIDE
     }
 
-    /// By how much the number of instances that fail together changes when one goes to a node.
+    /// The change in `location_exclusion_score` if an instance's primary node changes.
     pub(crate) fn new_pairs(
         &self,
         cluster: &Cluster,
@@ -113,7 +113,7 @@ impl Balance {
         (sums, squares.map(|square| square / n))
     }
 
-    /// The value of each of the [`METRICS`]; zeros without online nodes.
+    /// The value of each of the [`METRICS`], or all zeros if no node is online.
     #[must_use]
     pub fn metrics(&self) -> [f64; N_METRICS] {
         if self.rows.is_empty() {
@@ -124,14 +124,14 @@ impl Balance {
         values(self.counts, &deviations, self.pairs.surplus(), sums[RESERVED])
     }
 
-    /// The score.
+    /// The weighted sum of the metrics. Lower is better.
     #[must_use]
     pub fn score(&self) -> f64 {
         let weighted = METRICS.iter().zip(self.metrics());
         weighted.fold(0.0, |sum, (metric, value)| sum + metric.weight * value)
     }
 
-    /// The score after a change.
+    /// The score that `change` would lead to. `self` is the same afterwards.
     #[must_use]
     pub fn score_after(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
         let old_counts = self.counts;
@@ -172,7 +172,7 @@ impl Balance {
         weighted.fold(0.0, |sum, (metric, value)| sum + metric.weight * value)
     }
 
-    /// Follows a change that is about to be made in the layout.
+    /// Applies a change. Call this before the change is applied to `layout`.
     pub fn follow(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) {
         for (node, load) in change.loads() {
             if !self.counts(node) {

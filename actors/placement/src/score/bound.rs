@@ -1,11 +1,12 @@
-//! How good a score can get.
+//! The optimal score that `hbal` reports.
 
 use super::metrics::RESERVED_TOTAL_WEIGHT;
 use crate::cluster::{Cluster, Layout, fraction};
 use crate::index::NodeIdx;
 
-/// What of the score cannot go away because nodes keep memory for each other, as `hbal` tells it.
-/// It is true, and about as many times too small as there are nodes.
+/// The part of the score that N+1 memory reserves make unavoidable, as `hbal` computes it.
+///
+/// This is a valid lower bound, but too low by roughly a factor of the number of nodes.
 #[must_use]
 pub fn n1_optimum(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
     let memories = || nodes.iter().map(|&node| cluster.capacity(node).total_memory_mib);

@@ -1,15 +1,15 @@
-//! One instance, as the nodes notice it that it comes to or leaves.
+//! The effect on the score of adding an instance to a node or removing it.
 
 use super::metrics::{GUESTS, Lanes, RESERVED, RESERVED_TOTAL_WEIGHT, footprint};
 use super::outlook::{Outlook, Part};
 use crate::cluster::{Capacity, Demand, fraction};
 use crate::index::NodeIdx;
 
-/// What an instance changes on any node, without looking at a load.
+/// An instance's contribution to each lane, independent of the node's load.
 #[derive(Clone, Debug)]
 pub(crate) struct Footprint {
     usual: Lanes,
-    /// On nodes where disks have spindles of their own.
+    /// The contribution on nodes with exclusive storage.
     on_spindles: Lanes,
 }
 
@@ -18,7 +18,7 @@ impl Footprint {
         Self { usual: footprint(demand, false), on_spindles: footprint(demand, true) }
     }
 
-    /// What its copy does to a node that it comes to, or leaves.
+    /// The change in the disk half of the score if the disks are added to or removed from a node.
     #[inline]
     pub(crate) fn copy<const N: usize>(
         &self,
@@ -29,7 +29,7 @@ impl Footprint {
         part(outlook, (node, capacity), 0, self.copies(capacity), comes)
     }
 
-    /// What its guest does to a node that it comes to, or leaves.
+    /// The change in the guest half of the score if the guest is added to or removed from a node.
     #[inline]
     pub(crate) fn guest<const N: usize>(
         &self,
@@ -41,24 +41,24 @@ impl Footprint {
     }
 }
 
-/// By how much the score would about rise, to first order: much faster than [`Outlook::score`], and
-/// good enough to say which nodes are worth a closer look.
+/// A first-order estimate of the rise in the score. It is much faster than [`Outlook::score`] and
+/// good enough to shortlist nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Estimate {
-    /// With the copy.
+    /// The rise caused by the disks and the memory reserve.
     pub(crate) copy: f64,
-    /// With the guest.
+    /// The rise caused by the guest.
     pub(crate) guest: f64,
 }
 
-/// So many lanes from one on.
+/// The `N` lanes that start at index `half`.
 #[inline]
 fn first<const N: usize>(lanes: &Lanes, half: usize) -> [f64; N] {
     std::array::from_fn(|at| lanes[half + at])
 }
 
 impl Footprint {
-    /// What a node would about do to the score that the instance comes to, or leaves.
+    /// Estimates the effect of adding the instance to a node or removing it.
     #[inline]
     pub(crate) fn estimate<const N: usize>(
         &self,
@@ -131,7 +131,7 @@ fn part<const N: usize>(
 }
 
 impl<const N: usize> Part<N> {
-    /// The same where a node keeps so much memory for others.
+    /// Adds the effect of setting a node's reserved memory to `reserved_mib`.
     #[inline]
     pub(crate) fn with_reserved(
         mut self,

@@ -1,9 +1,8 @@
-//! How low the score of some nodes can be at least, wherever their instances go.
+//! A lower bound on the score that any sequence of moves can reach.
 //!
-//! Instances can only be counted in whole numbers, so that 7 on 2 nodes are never balanced; those
-//! that cannot move stay where they are; and nodes have to keep memory for each other. What is
-//! added up here is below every score that moves can lead to. Processors, memory and disk space
-//! could be balanced perfectly as far as this knows.
+//! The bound uses three facts: instances are indivisible, so 7 instances on 2 nodes are never
+//! balanced; some instances cannot move; and nodes must reserve memory for each other. It assumes
+//! that vCPUs, memory and disk space can be balanced perfectly.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -12,23 +11,23 @@ use super::metrics::RESERVED_TOTAL_WEIGHT;
 use crate::cluster::{Cluster, Layout, fraction, whole};
 use crate::index::{InstanceIdx, NodeIdx};
 
-/// What an instance on a node that is offline adds to the score, and what more if it runs there.
+/// The penalty for an instance on an offline node, and the extra penalty if that is its primary.
 const OFFLINE: f64 = 4.0;
 const OFFLINE_PRIMARY: f64 = 16.0;
 
-/// What an exclusion tag adds that a second instance on a node has.
+/// The penalty for an exclusion tag conflict.
 const CONFLICT: f64 = 2.0;
 
-/// How finely it is looked how unevenly copies could be spread.
+/// The step size when scanning over the unevenness of the replica counts.
 const UNEVENNESS_STEP: f64 = 0.02;
 
-/// Instances that each node has, or could have.
+/// Instance counts for the bound on their standard deviation.
 struct Counted {
-    /// Those that stay, for each online node.
+    /// The number of immovable instances on each online node.
     fixed: Vec<i64>,
-    /// Those that are on some online node, and will be.
+    /// The number of movable instances on online nodes.
     n_free: i64,
-    /// Those that are on an offline node, and may leave it.
+    /// The number of movable instances on offline nodes.
     n_stranded: i64,
 }
 
@@ -46,8 +45,8 @@ impl Counted {
         }
     }
 
-    /// The least of a weighted standard deviation, when each one that stays on an offline node adds
-    /// to it, too.
+    /// The minimum of the weighted standard deviation plus `stranded_weight` for each instance that
+    /// stays on an offline node.
     fn least(&self, weight: f64, stranded_weight: f64) -> f64 {
         let n_nodes = self.fixed.len() as i128;
         let mut heap: BinaryHeap<Reverse<i64>> = self.fixed.iter().copied().map(Reverse).collect();
@@ -61,7 +60,7 @@ impl Counted {
                 let deviation = spread.sqrt() / whole_sum(n_nodes);
                 least = least.min(weight * deviation + stranded_weight * left);
             }
-            // The next one goes where there are the fewest.
+            // Put the next instance on the node that has the fewest.
             let Some(Reverse(n)) = heap.pop() else { break };
             heap.push(Reverse(n + 1));
             sum = sum + 1;
@@ -75,19 +74,19 @@ fn whole_sum(value: i128) -> f64 {
     fraction(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-/// What there is in a group.
+/// The totals of a node group from which the bound is computed.
 struct Census<'a> {
     cluster: &'a Cluster,
     online: Vec<NodeIdx>,
     n_nodes: usize,
     primaries: Counted,
     copies: Counted,
-    /// Memory that is kept for instances whose nodes are both online, the most first.
+    /// The failover memory in MiB of each instance whose nodes are both online, largest first.
     kept: Vec<i64>,
     n_secondaries: i64,
-    /// What each instance uses; nothing if they differ.
+    /// The load that all instances have in common, or `None` if their loads differ.
     utilisation: Option<[f64; 4]>,
-    /// What cannot be better.
+    /// The penalties that no move can remove.
     faults: f64,
 }
 
@@ -150,14 +149,14 @@ impl<'a> Census<'a> {
         }
     }
 
-    /// Memory that nodes have to keep free as parts of what they have, together, if the numbers of
-    /// copies on them deviate so much from each other.
+    /// A lower bound on the sum of the nodes' reserved memory ratios, if the standard deviation of
+    /// their secondary counts is `unevenness`.
     fn reserved(&self, unevenness: f64, memories: &[f64]) -> f64 {
         let n_nodes = fraction(memories.len() as i64);
         let share = fraction(self.n_secondaries) / n_nodes;
         let part = |(at, memory): (usize, &f64)| {
-            // So many copies the nodes before it can have at most (Cauchy and Schwarz); the next
-            // one is on this node or a later one.
+            // By the Cauchy-Schwarz inequality, the earlier nodes hold at most `n_before` replicas,
+            // so the next replica is on this node or a later one.
             let at = fraction(at as i64);
             let n_before = at * share + unevenness * (at * (n_nodes - at)).sqrt();
             let next = usize::try_from(whole(n_before + 1e-6)).unwrap_or(usize::MAX);
@@ -166,7 +165,7 @@ impl<'a> Census<'a> {
         memories.iter().enumerate().map(part).sum()
     }
 
-    /// The least of what uneven numbers and reserved memory add to the score.
+    /// A lower bound on what uneven instance counts and reserved memory add to the score.
     fn spread(&self) -> f64 {
         let memory = |node: &NodeIdx| self.cluster.capacity(*node).total_memory_mib;
         let mut memories: Vec<f64> = self.online.iter().map(memory).collect();
@@ -186,7 +185,7 @@ impl<'a> Census<'a> {
         if self.copies.n_stranded > 0 || weights.0 < weights.1 || weights.1 <= 0.0 {
             return even + at_least;
         }
-        // Secondaries are as uneven as primaries and copies together at most.
+        // The deviation of secondaries is at most that of primaries plus that of all replicas.
         let free = primaries / weights.0 + copies / weights.1;
         let mut least = f64::INFINITY;
         let mut unevenness = 0.0;
@@ -201,7 +200,7 @@ impl<'a> Census<'a> {
         }
     }
 
-    /// What exclusion tags and failure domains add at least.
+    /// A lower bound on the penalties for exclusion tags and failure domains.
     fn misplaced(&self, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
         let capacity = |node: &NodeIdx| self.cluster.capacity(*node);
         let mut n_with: BTreeMap<u32, i64> = BTreeMap::new();
@@ -238,7 +237,7 @@ impl<'a> Census<'a> {
     }
 }
 
-/// A number that no score of these nodes is below, whatever moves are made in the group.
+/// A lower bound on the score of `nodes` after any moves within their group.
 #[must_use]
 pub fn least_score(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
     let census = Census::of(cluster, layout, nodes);

@@ -1,27 +1,27 @@
-//! What is measured of each node.
+//! The metrics of the cluster score and the per-node measurements behind them.
 
 use crate::cluster::{Capacity, Demand, Load, Resources, fraction};
 
-/// How a metric is made of what is measured.
+/// How a metric aggregates the nodes' measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// The standard deviation over online nodes of this lane.
     Deviation(usize),
-    /// A count of faults, or a sum.
+    /// A count of violations, or a sum.
     Sum,
 }
 
-/// A part of the score.
+/// A component of the score.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// Its name in Ganeti's tools.
+    /// The name that Ganeti's htools use.
     pub name: &'static str,
-    /// How much it counts.
+    /// The factor by which the metric's value enters the score.
     pub weight: f64,
     kind: Kind,
 }
 
-/// How many there are.
+/// The length of [`METRICS`].
 pub const N_METRICS: usize = 20;
 
 const fn deviation(name: &'static str, weight: f64, lane: usize) -> Metric {
@@ -32,7 +32,7 @@ const fn sum(name: &'static str, weight: f64) -> Metric {
     Metric { name, weight, kind: Kind::Sum }
 }
 
-/// All parts of the score, in the order in which they are added up.
+/// All components of the score, in the order in which they are summed.
 pub const METRICS: [Metric; N_METRICS] = [
     deviation("free_mem_cv", 0.5, MEMORY),
     deviation("free_disk_cv", 0.5, DISK),
@@ -56,27 +56,27 @@ pub const METRICS: [Metric; N_METRICS] = [
     sum("reserved_mem_rtotal", RESERVED_TOTAL_WEIGHT),
 ];
 
-/// What the sum of reserved memory counts.
+/// The weight of the sum of the reserved memory ratios.
 pub(crate) const RESERVED_TOTAL_WEIGHT: f64 = 0.25;
 
-/// Numbers for each node: 13 and padding, so that the compiler works on several at once. The first
-/// half is about copies of disks, the second about guests: most moves change only one of them.
+/// The number of measurements per node: 13, padded so that the compiler can use SIMD lanes. The
+/// first half depends on disks and the second on guests, because most moves change only one half.
 pub(crate) const LANES: usize = 16;
 
-/// Where the second half begins.
+/// The first lane of the guest half.
 pub(crate) const GUESTS: usize = 8;
 
-/// How many lanes of each half differ in most clusters: where nothing is planned, what is planned
-/// is what is real, and where nobody has measured what instances use, all of it is their number.
+/// The number of distinct lanes per half in most clusters. Without forthcoming instances, planned
+/// usage equals real usage; without load measurements, every load equals the instance count.
 pub(crate) const PLAIN: usize = 4;
 
-/// How many lanes of each half there are at most.
+/// The number of lanes per half.
 pub(crate) const ALL: usize = 8;
 
 const DISK: usize = 0;
 const DISK_LOAD: usize = 1;
 const SPINDLES: usize = 2;
-/// The lane of reserved memory, which counts as a sum, too.
+/// The lane of reserved memory. Its sum is also a metric.
 pub(crate) const RESERVED: usize = 3;
 const PLANNED_DISK: usize = 4;
 const PLANNED_SPINDLES: usize = 5;
@@ -88,10 +88,10 @@ const MEMORY_LOAD: usize = GUESTS + 4;
 const NETWORK_LOAD: usize = GUESTS + 5;
 const PLANNED_VCPUS: usize = GUESTS + 6;
 
-/// What is measured of one node, or something for each of these measures.
+/// One value per lane, such as the measurements of a node.
 pub(crate) type Lanes = [f64; LANES];
 
-/// What each lane counts.
+/// The weight of each lane's standard deviation.
 pub(super) const WEIGHTS: Lanes = {
     let mut weights = [0.0; LANES];
     let mut at = 0;
@@ -104,7 +104,7 @@ pub(super) const WEIGHTS: Lanes = {
     weights
 };
 
-/// The same where the first lanes of each half stand for the others, too.
+/// The weights if the first lanes of each half also stand in for their duplicates.
 pub(super) const PLAIN_WEIGHTS: Lanes = {
     let mut weights = WEIGHTS;
     let same = [
@@ -124,12 +124,12 @@ pub(super) const PLAIN_WEIGHTS: Lanes = {
     weights
 };
 
-/// Part of a total; all of nothing is free.
+/// The ratio of `free` to `total`. A total of zero counts as entirely free.
 fn part(free: i64, total: f64) -> f64 {
     if total == 0.0 { 1.0 } else { fraction(free) / total }
 }
 
-/// Free disk space, or free spindles with exclusive storage, beside all that the node has.
+/// The free fraction of disk space, or of spindles with exclusive storage.
 #[inline]
 pub(crate) fn free_disk(capacity: &Capacity, resources: &Resources) -> f64 {
     if capacity.exclusive_storage {
@@ -139,13 +139,13 @@ pub(crate) fn free_disk(capacity: &Capacity, resources: &Resources) -> f64 {
     }
 }
 
-/// Memory that no instance has, beside all that the node has.
+/// The fraction of memory that is not allocated to any instance.
 #[inline]
 pub(crate) fn free_memory(capacity: &Capacity, load: &Load) -> f64 {
     fraction(load.unallocated_memory_mib(capacity)) / capacity.total_memory_mib
 }
 
-/// Disk, virtual processors and spindles beside what the node has.
+/// Free disk space, used vCPUs and spindle use, each relative to the node's capacity.
 #[inline]
 fn shares(capacity: &Capacity, resources: &Resources) -> (f64, f64, f64) {
     let vcpus = fraction(resources.n_vcpus) / capacity.n_cpus / capacity.cpu_speed;
@@ -156,7 +156,7 @@ fn shares(capacity: &Capacity, resources: &Resources) -> (f64, f64, f64) {
     )
 }
 
-/// Measures a node, so many lanes of each half.
+/// Measures the first `N` lanes of each half for a node.
 #[inline]
 pub(crate) fn measure<const N: usize>(capacity: &Capacity, load: &Load) -> Lanes {
     let total = capacity.total_memory_mib;
@@ -174,12 +174,12 @@ pub(crate) fn measure<const N: usize>(capacity: &Capacity, load: &Load) -> Lanes
     lanes
 }
 
-/// Measures a node.
+/// Measures all lanes for a node.
 pub(crate) fn lanes_of(capacity: &Capacity, load: &Load) -> Lanes {
     measure::<ALL>(capacity, load)
 }
 
-/// What one unit of what an instance has counts on a node, lane by lane.
+/// The factor for each lane that converts an instance's footprint into a change on this node.
 pub(crate) fn units(capacity: &Capacity) -> Lanes {
     let share = |total: f64| if total == 0.0 { 0.0 } else { 1.0 / total };
     let disk = if capacity.exclusive_storage {
@@ -205,8 +205,8 @@ pub(crate) fn units(capacity: &Capacity) -> Lanes {
     units
 }
 
-/// What an instance changes on a node that it comes to, in units of the node's lanes: the first
-/// half with a copy of its disks, the second with the guest. Reserved memory is not in it.
+/// The change that adding an instance causes in each lane, before scaling by [`units`]. The first
+/// half is for its disks and the second for its guest. Reserved memory is not included.
 pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     let mut lanes = [0.0; LANES];
     let (disk, spindles) = match exclusive_storage {
@@ -228,7 +228,7 @@ pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     lanes
 }
 
-/// Faults of some nodes.
+/// The violation counts of one or more nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     n_failing_n1: i64,
@@ -271,7 +271,7 @@ impl Counts {
         self.zip(other, |a, b| a - b)
     }
 
-    /// What they count in the score.
+    /// The weighted sum that these counts add to the score.
     pub(crate) fn weighted(self) -> i64 {
         let heavy = 4 * self.n_offline + 16 * self.n_offline_primaries + 2 * self.n_conflicts;
         self.n_failing_n1 + heavy + self.misplacement

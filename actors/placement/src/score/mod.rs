@@ -1,11 +1,10 @@
-//! The cluster score (C291): how unevenly nodes are loaded, and what is wrong with them. Less is
-//! better.
+//! The cluster score, which measures imbalance and rule violations. Lower is better.
 //!
-//! It is a weighted sum of [`METRICS`]. Most are the standard deviation of something over the
-//! online nodes; the others count faults. [`Balance`] has the exact one, to the last bit that of
-//! Ganeti's tools, in time that grows with the number of nodes. `Outlook` tells what a change
-//! would do to it in constant time, to about a millionth; with it the few changes are found that
-//! are worth the exact one.
+//! The score is a weighted sum of [`METRICS`]. Most are standard deviations over the online nodes;
+//! the others count violations. [`Balance`] computes the exact score, bit for bit as Ganeti's
+//! htools do, in time linear in the number of nodes. `Outlook` estimates the effect of a
+//! change in constant time, to about one millionth, and so selects the few changes that are scored
+//! exactly.
 
 mod balance;
 mod bound;

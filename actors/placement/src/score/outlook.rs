@@ -1,4 +1,4 @@
-//! What changes would do to the score, quickly.
+//! Constant-time estimates of how a change affects the score.
 
 use super::Balance;
 use super::metrics::{
@@ -8,8 +8,8 @@ use super::metrics::{
 use crate::cluster::{Capacity, Change, Cluster, Layout, Load, fraction};
 use crate::index::NodeIdx;
 
-/// What a change of one node does to the sums behind half of the lanes. Those of several nodes are
-/// added.
+/// How a change to a node affects the sums behind one half of the lanes. The deltas of several
+/// nodes can be added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part<const N: usize> {
     /// Changes of the sums.
@@ -32,7 +32,7 @@ impl<const N: usize> Part<N> {
     }
 }
 
-/// What a change of one node does to the sums behind the score.
+/// How a change to one node affects the sums behind the score.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shift<const N: usize> {
     copies: Part<N>,
@@ -44,25 +44,25 @@ impl<const N: usize> Shift<N> {
     const NONE: Self = Self { copies: Part::NONE, guests: Part::NONE, n_faults: 0 };
 }
 
-/// The sums behind a score, to tell what changes do to it.
+/// Estimates the score after a change from the current means and variances.
 #[derive(Clone, Debug)]
 pub(crate) struct Outlook<'a> {
     balance: &'a Balance,
     pub(super) moments: &'a Moments,
-    /// One by the number of nodes.
+    /// The reciprocal of the number of online nodes.
     share: f64,
     faults: f64,
 }
 
-/// Below this a deviation is none: what changes it cannot be told from how it changes.
+/// The floor for a standard deviation when computing slopes, which are infinite at zero.
 const DEVIATION_MIN: f64 = 1e-6;
 
-/// What an [`Outlook`] needs of all nodes.
+/// The statistics over all nodes that the estimates need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moments {
     pub(super) means: Lanes,
     pub(super) variances: Lanes,
-    /// By how much the score rises with the sum of squared distances from the mean.
+    /// The derivative of the score with respect to the sum of squared distances from the mean.
     pub(super) slopes: Lanes,
 }
 
@@ -76,7 +76,7 @@ impl Moments {
         moments
     }
 
-    /// Finds out how the score changes with small changes.
+    /// Recomputes `slopes` from the variances.
     pub(super) fn slope(&mut self, balance: &Balance) {
         let weights = if balance.is_plain { &PLAIN_WEIGHTS } else { &WEIGHTS };
         let share = 0.5 / fraction(balance.rows.len() as i64);
@@ -94,7 +94,7 @@ impl<'a> Outlook<'a> {
         Self { balance, moments, share: 1.0 / n_nodes, faults }
     }
 
-    /// The present score.
+    /// The score without any change.
     pub(crate) fn present(&self) -> f64 {
         if self.balance.is_plain { self.score::<PLAIN>(&[], 0) } else { self.score::<ALL>(&[], 0) }
     }
@@ -103,7 +103,7 @@ impl<'a> Outlook<'a> {
         self.balance
     }
 
-    /// About what the score would be after a change.
+    /// Estimates the score after a change.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
         if self.balance.is_plain {
             self.score_with::<PLAIN>(cluster, layout, change)
@@ -128,7 +128,7 @@ impl<'a> Outlook<'a> {
         self.score(&shifts.each_ref(), new_pairs)
     }
 
-    /// What it does to have this load on a node in place of the present one.
+    /// The effect of changing a node's load from `old` to `new`.
     pub(crate) fn shift<const N: usize>(
         &self,
         cluster: &Cluster,
@@ -146,7 +146,7 @@ impl<'a> Outlook<'a> {
         Shift { copies: part(0), guests: part(GUESTS), n_faults }
     }
 
-    /// How many faults more count with this load on a node in place of the present one.
+    /// The change in penalties if a node's load changes from `old` to `new`.
     #[inline]
     pub(crate) fn new_faults(
         &self,
@@ -162,7 +162,8 @@ impl<'a> Outlook<'a> {
         }
     }
 
-    /// What so much more in each lane of a half does, on a node with these.
+    /// The effect of adding `delta` to one half of the lanes of a node whose measurements are
+    /// `old`.
     #[inline]
     pub(super) fn part<const N: usize>(
         &self,
@@ -179,7 +180,7 @@ impl<'a> Outlook<'a> {
         more * (more + 2.0 * (old[lane] - self.moments.means[lane]))
     }
 
-    /// About what the score would be after all of these, with so many more faults.
+    /// Estimates the score after all `deltas` and an additional `penalty`.
     #[inline]
     pub(crate) fn score<const N: usize>(&self, shifts: &[&Shift<N>], n_faults: i64) -> f64 {
         let sum = shifts.iter().fold(Shift::NONE, |sum, shift| Shift {
@@ -190,8 +191,8 @@ impl<'a> Outlook<'a> {
         self.with_copies(&sum.copies, sum.n_faults + n_faults) + self.with_guests(&sum.guests)
     }
 
-    /// The same where an instance and its copy come to two nodes. A copy is nothing to what is
-    /// about guests in the score, so that is given: `guests` of the first node.
+    /// Estimates the score after adding an instance to two nodes. The secondary does not affect the
+    /// guest half, so the caller computes `guest_score` once per primary node.
     #[inline]
     pub(crate) fn score_of_pair<const N: usize>(
         &self,
@@ -203,19 +204,19 @@ impl<'a> Outlook<'a> {
         self.with_copies(&primary.copies.plus(&secondary.copies), n_faults) + guests
     }
 
-    /// What is about guests in the score after this.
+    /// The guest half of the score after `delta`.
     pub(crate) fn guests<const N: usize>(&self, shift: &Shift<N>) -> f64 {
         self.with_guests(&shift.guests)
     }
 
-    /// What is about copies in the score, and all faults.
+    /// The disk half of the score, plus all penalties.
     #[inline]
     pub(crate) fn with_copies<const N: usize>(&self, part: &Part<N>, n_faults: i64) -> f64 {
         let faults = self.faults + fraction(n_faults);
         faults + RESERVED_TOTAL_WEIGHT * part.sums[RESERVED] + self.deviations(0, part)
     }
 
-    /// What is about guests in the score.
+    /// The guest half of the score.
     #[inline]
     pub(crate) fn with_guests<const N: usize>(&self, part: &Part<N>) -> f64 {
         self.deviations(GUESTS, part)
@@ -234,11 +235,11 @@ impl<'a> Outlook<'a> {
     }
 }
 
-/// How far two scores may be apart that could be the same: the root of a variance near zero is that
-/// much off.
+/// The largest difference between two estimates of the same score. The square root of a variance
+/// near zero can be off by this much.
 pub(crate) const TOLERANCE: f64 = 1e-6;
 
-/// The candidates whose scores are so near to the best that only the exact score decides.
+/// The candidates whose estimates are so close to the best that only the exact score can decide.
 #[derive(Clone, Debug)]
 pub(crate) struct Finalists<T> {
     best: f64,
@@ -246,7 +247,7 @@ pub(crate) struct Finalists<T> {
 }
 
 impl<T> Finalists<T> {
-    /// Only what is better than this, or about as good, has a chance.
+    /// Keeps only candidates that are better than `to_beat` or within the tolerance of it.
     pub(crate) fn new(to_beat: f64) -> Self {
         Self { best: to_beat, near: Vec::new() }
     }
@@ -268,7 +269,7 @@ impl<T> Finalists<T> {
         self.near.push((score, candidate()));
     }
 
-    /// All of them, in the order in which they were offered.
+    /// The remaining candidates, in the order in which they were offered.
     pub(crate) fn into_candidates(self) -> impl Iterator<Item = T> {
         self.near.into_iter().map(|(_, candidate)| candidate)
     }

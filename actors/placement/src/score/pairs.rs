@@ -1,14 +1,14 @@
-//! Instances with the same exclusion tag that fail together.
+//! Counts of instances that share an exclusion tag and a failure domain.
 
 use std::collections::BTreeMap;
 
 use crate::cluster::{Capacity, Demand};
 
-/// How many instances run in each failure domain with each exclusion tag.
+/// The number of primary instances for each pair of failure domain and exclusion tag.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pairs {
     counts: BTreeMap<(u32, u32), i64>,
-    /// All of them, without the first of each pair.
+    /// The sum of the counts, not counting the first instance of each pair.
     surplus: i64,
 }
 
@@ -42,8 +42,8 @@ impl Pairs {
         }
     }
 
-    /// By how much the surplus changes when an instance goes from one node to another; nothing is a
-    /// node that does not count, or none.
+    /// The change in the surplus if an instance moves from one node to another. `None` stands for
+    /// no node, or for a node that is not scored.
     pub(crate) fn change(
         &self,
         from: Option<&Capacity>,

@@ -1,12 +1,12 @@
-//! Sums over nodes that follow each change in constant time, and do not drift.
+//! Incremental score updates in constant time, without accumulating rounding errors.
 
 use super::Balance;
 use super::metrics::{ALL, GUESTS, LANES, Lanes, PLAIN, lanes_of};
 use super::outlook::{Moments, Outlook};
 use crate::cluster::{Change, Cluster, Layout, fraction};
 
-/// A sum that keeps what rounding would lose (Knuth's two-sum). Values that are taken away again
-/// leave nothing behind.
+/// A sum that tracks its rounding error (Knuth's two-sum), so that adding and later subtracting a
+/// value leaves no residue.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     high: f64,
@@ -26,11 +26,11 @@ impl Sum {
     }
 }
 
-/// A [`Balance`] with the moments of its nodes.
+/// A [`Balance`] whose means and variances are updated incrementally.
 #[derive(Clone, Debug)]
 pub(crate) struct Running {
     pub(crate) balance: Balance,
-    /// Near the means: distances from it are small, and so is what rounding does to their squares.
+    /// The initial means. Distances from them are small, which limits rounding in their squares.
     centre: Lanes,
     sums: [Sum; LANES],
     squares: [Sum; LANES],
@@ -65,7 +65,7 @@ impl Running {
         }
     }
 
-    /// Those that are more than copies of others.
+    /// The lanes that do not duplicate other lanes.
     fn lanes(&self) -> impl Iterator<Item = usize> + use<> {
         let n = if self.balance.is_plain { PLAIN } else { ALL };
         (0..n).chain(GUESTS..GUESTS + n)
@@ -86,7 +86,7 @@ impl Running {
         Outlook::new(&self.balance, &self.moments)
     }
 
-    /// Follows a change that is about to be made in the layout.
+    /// Applies a change. Call this before the change is applied to `layout`.
     pub(crate) fn follow(&mut self, cluster: &Cluster, layout: &Layout, change: &Change) {
         for (node, load) in change.loads() {
             if let Some(row) = self.balance.row(node) {

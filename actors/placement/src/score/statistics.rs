@@ -1,7 +1,7 @@
-//! The score after one more instance, as `hail` computes it: from sums that follow each change.
+//! The score after adding an instance, computed incrementally as in Ganeti's `hail`.
 //!
-//! The result is not that of [`Balance`] to the last bit, and the last bit decides between pairs of
-//! nodes that are equally good.
+//! The result can differ from that of [`Balance`] in the last bit, and that bit breaks ties between
+//! equally good node pairs.
 
 use super::balance::Balance;
 use super::metrics::{Counts, LANES, Lanes, METRICS, RESERVED, lanes_of, values};
@@ -23,7 +23,7 @@ impl<'a> Statistics<'a> {
         Self { balance, n_nodes, sums, variances }
     }
 
-    /// The score after an instance has come.
+    /// The score after `change`, which adds a new instance.
     pub(crate) fn score_after(&self, cluster: &Cluster, layout: &Layout, change: &Change) -> f64 {
         let Self { balance, n_nodes: n, .. } = self;
         if balance.rows.is_empty() {

@@ -1,4 +1,4 @@
-//! Scores that follow moves, against scores from scratch, on clusters that were made up.
+//! Compares incremental scores with recomputed scores on random clusters.
 
 use fastrand::Rng;
 
@@ -6,7 +6,7 @@ use super::{Balance, Running, least_score};
 use crate::cluster::{Cluster, Layout, Load, Preparation, Rules};
 use crate::dice::{Made, any_move, made};
 
-/// Makes many moves, of which some make the balance worse, and looks after each.
+/// Makes many random moves, including bad ones, and calls `check` after each.
 fn wander(seed: u64, mut look: impl FnMut(&Made, &Running)) -> Made {
     let mut made = made(seed);
     let mut dice = Rng::with_seed(seed);
@@ -78,8 +78,8 @@ fn a_layout_after_moves_is_what_a_fresh_reading_of_it_gives() {
         let read = Layout::reported(&cluster, Rules::default());
         for &node in &made.nodes {
             let moved = *made.layout.load(node);
-            // Files keep the free memory that nodes told at first, as those of Ganeti do. Nodes
-            // that no move touched are judged by it.
+            // As in Ganeti, a saved description keeps the free memory that the nodes originally
+            // reported, so the fields derived from it are not compared.
             let Load { fails_n1, planned_free_memory_mib, .. } = *read.load(node);
             let moved = Load { fails_n1, planned_free_memory_mib, ..moved };
             assert_eq!(moved, *read.load(node), "seed {seed}, {node:?}");

@@ -1,12 +1,12 @@
-//! One line of a file, and what can be wrong with it.
+//! Typed access to the columns of a line in the text format.
 
 use crate::limits::SIZE_MAX;
 
-/// Why a file is not the description of a cluster. Says where.
+/// An error in a cluster file, with its line number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct TextError {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// What is wrong, with the name of the field.
     pub problem: String,
@@ -15,7 +15,7 @@ pub struct TextError {
 /// The columns of a line.
 pub(super) struct Fields<'a> {
     line: usize,
-    /// Such as `node`, for messages.
+    /// The record type for error messages, such as `node`.
     kind: &'static str,
     fields: Vec<&'a str>,
 }
@@ -62,7 +62,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A whole number that may be below zero, or its default where the column is missing.
+    /// An integer that may be negative. `default` applies if the column is missing.
     pub(super) fn signed(
         &self,
         column: usize,
@@ -93,7 +93,7 @@ impl<'a> Fields<'a> {
         Ok(number)
     }
 
-    /// A number that is not below zero, and finite.
+    /// A finite, non-negative number.
     pub(super) fn number(
         &self,
         column: usize,
@@ -135,7 +135,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// One of some words.
+    /// A keyword that `parse` maps to a value.
     pub(super) fn word<T>(
         &self,
         column: usize,

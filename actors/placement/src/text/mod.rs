@@ -1,7 +1,7 @@
-//! The text format of Ganeti's tools (`-t FILE`, `-S`, `hscan`).
+//! The text format of Ganeti's htools (`-t FILE`, `-S`, `hscan`).
 //!
-//! Five sections, separated by one empty line each: groups, nodes, instances, tags of the cluster,
-//! policies. Columns are separated by `|`; those at the end may be missing, and have defaults.
+//! A file has five sections, separated by empty lines: groups, nodes, instances, cluster tags and
+//! policies. Columns are separated by `|`. Trailing columns are optional and have defaults.
 
 mod fields;
 mod read;

@@ -1,4 +1,4 @@
-//! From text to a description.
+//! Parser for the text format.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,23 @@ use crate::description::{
 use crate::index::{GroupIdx, NodeIdx};
 use crate::limits::{INSTANCES_MAX, NODES_MAX};
 
-/// Sections that a file has at least: all but the policies.
+/// The number of required sections. Only the policies are optional.
 const SECTIONS_MIN: usize = 4;
 
-/// What to do with instances that have the same name.
+/// How to treat instances with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SameNames {
-    /// The file is refused: nobody could tell which one is meant.
+    /// Reject the file, because the names would be ambiguous.
     Refused,
-    /// They are taken, by those who name no instances. Ganeti's `hspace` writes such files.
+    /// Accept them, for tools that print no instance names. Ganeti's `hspace` writes such files.
     Taken,
 }
 
-/// Reads a file.
+/// Parses a cluster file.
 ///
 /// # Errors
-/// When it is not of the format, or contradicts itself.
+/// [`TextError`] if the file is malformed, exceeds the [limits](crate::limits), or has duplicate or
+/// unknown names.
 pub fn read(text: &str, same_names: SameNames) -> Result<Description, TextError> {
     let lines: Vec<&str> = text.lines().collect();
     let sections = sections_of(&lines);
@@ -72,7 +73,7 @@ pub fn read(text: &str, same_names: SameNames) -> Result<Description, TextError>
     Ok(description)
 }
 
-/// Lines with their numbers, cut at the empty ones.
+/// Splits the lines into sections at empty lines, and pairs each line with its number.
 fn sections_of<'a>(lines: &[&'a str]) -> Vec<Vec<(usize, &'a str)>> {
     let mut sections = vec![Vec::new()];
     for (at, &line) in lines.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Policies in text.
+//! Parser for instance policies in the text format.
 
 use super::fields::{Fields, TextError};
 use crate::description::{Bounds, DiskTemplate, Policy, Spec};

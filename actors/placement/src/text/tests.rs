@@ -1,4 +1,4 @@
-//! Files in, descriptions out, and back.
+//! Tests of parsing and writing the text format.
 
 use super::{SameNames, TextError, write};
 use crate::description::Description;
@@ -50,7 +50,7 @@ fn a_node_without_numbers_takes_no_part() {
     assert_eq!(node.free_disk_mib, 0);
 }
 
-/// The small file with something else in it, and what is said of that.
+/// Replaces `old` by `new` in the sample file and checks the error message.
 #[track_caller]
 fn check_wrong(old: &str, new: &str, problem: &str) {
     assert!(SMALL.contains(old), "{old}");

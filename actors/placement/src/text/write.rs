@@ -1,9 +1,9 @@
-//! From a description to text, byte for byte as Ganeti's tools write it.
+//! Writer for the text format. The output matches Ganeti's htools byte for byte.
 
 use crate::description::{Description, Group, Instance, Node, Policy, Spec};
 use crate::numbers::{fixed, plain, shown};
 
-/// Writes a file that [`read`](super::read()) reads.
+/// Formats a description so that [`read`](super::read()) can parse it.
 #[must_use]
 pub fn write(description: &Description) -> String {
     let mut out = String::new();

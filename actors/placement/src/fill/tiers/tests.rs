@@ -1,4 +1,4 @@
-//! That halving finds what going step by step finds.
+//! Checks that the binary search finds the same size as a linear search.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::description::{Disk, DiskTemplate, InstanceStatus};
 use crate::index::NodeIdx;
 use crate::simulated::simulated;
 
-/// What [`Sizes::next`] is to find, without leaving any size out.
+/// The reference for [`Sizes::next`]: a linear search that skips no size.
 fn step_by_step(
     sizes: &mut Sizes<'_, '_>,
     instance: &Instance,
@@ -72,7 +72,7 @@ fn instance(
     }
 }
 
-/// Memory, disk and processors of nodes or instances.
+/// Memory, disk space and CPUs of a node or an instance.
 fn sizes() -> impl Strategy<Value = (i64, i64, i64)> {
     (100_i64..6_000, 300_i64..20_000, 1_i64..12)
 }
