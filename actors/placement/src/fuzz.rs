@@ -46,14 +46,14 @@ fn any_text_is_a_cluster_that_comes_back_or_refused() {
 #[test]
 fn any_document_is_a_request_that_can_be_answered_or_refused() {
     bolero::check!().for_each(|bytes: &[u8]| {
-        let Ok(asked) = request::read(bytes) else { return };
-        if asked.description.instances.len() > INSTANCES_MAX {
+        let Ok(input) = request::read(bytes) else { return };
+        if input.description.instances.len() > INSTANCES_MAX {
             return;
         }
-        let cluster = Cluster::new(asked.description, &Preparation::default());
+        let cluster = Cluster::new(input.description, &Preparation::default());
         let mut cluster = cluster.expect("nothing was named");
         let mut layout = Layout::reported(&cluster, Rules::default());
-        request::run(&mut cluster, &mut layout, &asked.request, &AllocateOptions::default());
+        request::run(&mut cluster, &mut layout, &input.request, &AllocateOptions::default());
     });
 }
 

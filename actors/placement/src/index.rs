@@ -15,8 +15,8 @@ macro_rules! index {
 
             /// Wraps a list index. The parsers limit list lengths, so the value fits in a `u32`.
             #[must_use]
-            pub fn of(at: usize) -> Self {
-                Self(u32::try_from(at).unwrap_or(u32::MAX))
+            pub fn of(index: usize) -> Self {
+                Self(u32::try_from(index).unwrap_or(u32::MAX))
             }
         }
     )*};

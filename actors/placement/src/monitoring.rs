@@ -49,11 +49,11 @@ pub enum MissingLoads {
     #[error("Didn't receive an answer by all MonDs, {}'s data will be ignored.", .0.name())]
     Reports(Collector),
     /// No report has a load for these instances.
-    #[error("No CPU information available for [{}]", quoted(.0))]
+    #[error("No CPU information available for [{}]", quote_names(.0))]
     Instances(Vec<String>),
 }
 
-fn quoted(names: &[String]) -> String {
+fn quote_names(names: &[String]) -> String {
     names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(",")
 }
 
@@ -125,10 +125,10 @@ pub fn read_file(
     text: &[u8],
     collector: Collector,
 ) -> Result<BTreeMap<String, Report>, serde_json::Error> {
-    let all: Vec<NodeReports> = serde_json::from_slice(text)?;
-    let of_node = |NodeReports { node, reports }: NodeReports| {
+    let nodes: Vec<NodeReports> = serde_json::from_slice(text)?;
+    let select_report = |NodeReports { node, reports }: NodeReports| {
         let mut reports = reports.into_iter();
         Some((node, reports.find(|report| report.name == collector.name())?))
     };
-    Ok(all.into_iter().filter_map(of_node).collect())
+    Ok(nodes.into_iter().filter_map(select_report).collect())
 }

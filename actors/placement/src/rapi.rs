@@ -56,22 +56,24 @@ pub fn read(documents: &Documents<'_>) -> Result<Description, JsonError> {
     let master = nodes.get(master).ok_or_else(unknown)?;
     description.nodes[master.at()].is_master = true;
     let is_kvm = info.text("default_hypervisor")? == "kvm";
-    description.nodes.iter_mut().for_each(|node| node.is_kvm = is_kvm);
+    for node in &mut description.nodes {
+        node.is_kvm = is_kvm;
+    }
     Ok(description)
 }
 
-fn list(what: &str, text: &[u8]) -> Result<Vec<Json>, JsonError> {
-    match Json::read(text).map_err(|error| JsonError(format!("{what}: {error}")))? {
+fn list(context: &str, text: &[u8]) -> Result<Vec<Json>, JsonError> {
+    match Json::read(text).map_err(|error| JsonError(format!("{context}: {error}")))? {
         Json::List(values) => Ok(values),
-        _ => Err(JsonError(format!("{what}: Unable to read JSArray"))),
+        _ => Err(JsonError(format!("{context}: Unable to read JSArray"))),
     }
 }
 
 fn read_group(group: &Json) -> Result<Group, JsonError> {
     let group = Object::new("Parsing new group", group)?;
     let name = group.text("name")?;
-    let what = format!("Group '{name}'");
-    let group = group.called(&what);
+    let context = format!("Group '{name}'");
+    let group = group.called(&context);
     Ok(Group {
         name: name.to_owned(),
         uuid: group.text("uuid")?.to_owned(),
@@ -85,8 +87,8 @@ fn read_group(group: &Json) -> Result<Group, JsonError> {
 fn read_node(node: &Json, groups: &BTreeMap<String, GroupIdx>) -> Result<Node, JsonError> {
     let node = Object::new("Parsing new node", node)?;
     let name = node.text("name")?;
-    let what = format!("Node '{name}', error while parsing data");
-    let node = node.called(&what);
+    let context = format!("Node '{name}', error while parsing data");
+    let node = node.called(&context);
     let uuid = node.text_or_none("group.uuid")?.unwrap_or(DEFAULT_GROUP);
     let unknown = || JsonError(format!("Unknown group '{uuid}' for node {name}"));
     let group = groups.get(uuid).copied().ok_or_else(unknown)?;
@@ -94,22 +96,22 @@ fn read_node(node: &Json, groups: &BTreeMap<String, GroupIdx>) -> Result<Node, J
     let exclusive_storage = parameters.flag("exclusive_storage")?;
     let is_live = !node.flag("offline")? && node.flag_or("vm_capable", true)?;
     // Clusters without a volume group report no disk space.
-    let known = |key: &str| !matches!(node.find(key), None | Some(Json::Null));
+    let is_present = |key: &str| !matches!(node.find(key), None | Some(Json::Null));
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
-    let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
+    let integer = |key| if is_live { node.whole(key) } else { Ok(0) };
     let n_spindles =
-        if exclusive_storage { whole("sptotal")? } else { parameters.count("spindle_count")? };
+        if exclusive_storage { integer("sptotal")? } else { parameters.count("spindle_count")? };
     Ok(Node {
         total_memory_mib: size("mtotal")?,
-        own_memory_mib: whole("mnode")?,
-        free_memory_mib: whole("mfree")?,
-        total_disk_mib: if known("dtotal") { size("dtotal")? } else { 0.0 },
-        free_disk_mib: if known("dfree") { whole("dfree")? } else { 0 },
+        own_memory_mib: integer("mnode")?,
+        free_memory_mib: integer("mfree")?,
+        total_disk_mib: if is_present("dtotal") { size("dtotal")? } else { 0.0 },
+        free_disk_mib: if is_present("dfree") { integer("dfree")? } else { 0 },
         n_cpus: size("ctotal")?,
-        n_own_cpus: whole("cnos")?,
+        n_own_cpus: integer("cnos")?,
         is_offline: !is_live || node.flag("drained")?,
         n_spindles,
-        n_free_spindles: if known("spfree") { whole("spfree")? } else { 0 },
+        n_free_spindles: if is_present("spfree") { integer("spfree")? } else { 0 },
         exclusive_storage,
         tags: node.texts("tags")?,
         ..Node::unknown(name, group)
@@ -122,8 +124,8 @@ fn read_instance(
 ) -> Result<Instance, JsonError> {
     let instance = Object::new("Parsing new instance", instance)?;
     let name = instance.text("name")?;
-    let what = format!("Instance '{name}', error while parsing data");
-    let instance = instance.called(&what);
+    let context = format!("Instance '{name}', error while parsing data");
+    let instance = instance.called(&context);
     let node = |node: &str| {
         let unknown = || JsonError(format!("Unknown node '{node}' for instance {name}"));
         nodes.get(node).copied().ok_or_else(unknown)
@@ -140,7 +142,7 @@ fn read_instance(
         Some(Json::List(spindles)) => spindles.as_slice(),
         _ => &[],
     };
-    let disk = |(at, size): (usize, &Json)| match (size, spindles.get(at)) {
+    let disk = |(index, size): (usize, &Json)| match (size, spindles.get(index)) {
         (Json::Whole(size), Some(Json::Whole(n))) => {
             Ok(Disk { size_mib: *size, n_spindles: Some(*n) })
         }

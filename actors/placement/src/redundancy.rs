@@ -38,10 +38,10 @@ pub(crate) struct Redundancy<'a> {
 /// Whether the other nodes in `scope` could take over the instances of `node`.
 #[must_use]
 pub fn can_lose(cluster: &Cluster, layout: &Layout, scope: &[NodeIdx], node: NodeIdx) -> bool {
-    let leaving = Leaving::new(cluster, layout, node);
-    let Some(spare) = leaving.fail_over(cluster, layout, node) else { return false };
-    leaving.has_room(cluster, layout, scope, node, &spare)
-        || leaving.place(cluster, layout, scope, node)
+    let affected = Leaving::new(cluster, layout, node);
+    let Some(taken) = affected.fail_over(cluster, layout, node) else { return false };
+    affected.has_room(cluster, layout, scope, node, &taken)
+        || affected.place(cluster, layout, scope, node)
 }
 
 /// The groups that are not N+1 redundant. Each group is checked on its own.
@@ -74,12 +74,12 @@ pub fn is_redundant(
 }
 
 fn nodes_to_check(cluster: &Cluster, scope: &[NodeIdx], options: &AllocateOptions) -> Vec<NodeIdx> {
-    let counts = |&node: &NodeIdx| {
+    let is_checked = |&node: &NodeIdx| {
         let capacity = cluster.capacity(node);
         let is_accepted = options.accept_existing && capacity.is_offline;
         !is_accepted && !options.unchecked_groups.contains(&capacity.group)
     };
-    scope.iter().copied().filter(counts).collect()
+    scope.iter().copied().filter(is_checked).collect()
 }
 
 impl<'a> Redundancy<'a> {
@@ -112,44 +112,45 @@ type Taken = Vec<(NodeIdx, i64)>;
 
 impl Leaving {
     fn new(cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Self {
-        let mut leaving = Self { mirrored: Vec::new(), shared: Vec::new(), fixed: Vec::new() };
+        let mut affected = Self { mirrored: Vec::new(), shared: Vec::new(), fixed: Vec::new() };
         for instance in layout.primaries(node) {
             let template = cluster.description.instance(instance).template;
             match template.mirroring() {
-                Mirroring::Internal => leaving.mirrored.push(instance),
-                _ if template.leaves_failing_node() => leaving.shared.push(instance),
-                _ => leaving.fixed.push(instance),
+                Mirroring::Internal => affected.mirrored.push(instance),
+                _ if template.leaves_failing_node() => affected.shared.push(instance),
+                _ => affected.fixed.push(instance),
             }
         }
-        leaving
+        affected
     }
 
     /// Checks that the DRBD instances can fail over, and returns the memory that they would take.
     fn fail_over(&self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Option<Taken> {
         let mut taken = Taken::new();
-        let here = cluster.capacity(node);
+        let failed_capacity = cluster.capacity(node);
         for &instance in &self.mirrored {
             let demand = cluster.demand(instance);
-            let place = layout.place(instance);
-            let other = place.secondary?;
+            let placement = layout.place(instance);
+            let other = placement.secondary?;
             let capacity = cluster.capacity(other);
             // The disks stay in place, so only the hard limits apply.
-            let has_disks = |at: NodeIdx, may_be_full: bool| {
-                let resources = &layout.load(at).real;
+            let has_disks = |candidate: NodeIdx, may_be_full: bool| {
+                let resources = &layout.load(candidate).real;
                 let spindles = demand.n_spindles.map_or(-1, |_| resources.n_free_spindles);
                 (may_be_full || resources.free_disk_mib > 0)
-                    && (!cluster.capacity(at).exclusive_storage || spindles >= 0)
+                    && (!cluster.capacity(candidate).exclusive_storage || spindles >= 0)
             };
             let memory = if demand.uses_memory { demand.memory_mib } else { 0 };
-            let at = taken.iter().position(|(taker, _)| *taker == other).unwrap_or_else(|| {
-                taken.push((other, 0));
-                taken.len() - 1
-            });
-            taken[at].1 += memory;
-            let is_possible = layout.load(other).unallocated_memory_mib(capacity) > taken[at].1
+            let index =
+                taken.iter().position(|(target, _)| *target == other).unwrap_or_else(|| {
+                    taken.push((other, 0));
+                    taken.len() - 1
+                });
+            taken[index].1 += memory;
+            let is_possible = layout.load(other).unallocated_memory_mib(capacity) > taken[index].1
                 && cluster.can_migrate(node, other)
                 && has_disks(other, false)
-                && has_disks(node, here.is_offline);
+                && has_disks(node, failed_capacity.is_offline);
             if !is_possible {
                 return None;
             }
@@ -185,7 +186,8 @@ impl Leaving {
         scope.iter().any(|&other| {
             let capacity = cluster.capacity(other);
             let load = layout.load(other);
-            let taken = taken.iter().find(|(taker, _)| *taker == other).map_or(0, |taken| taken.1);
+            let taken =
+                taken.iter().find(|(target, _)| *target == other).map_or(0, |taken| taken.1);
             let allows = |&instance: &InstanceIdx| cluster.check_policy(instance, other).is_ok();
             other != node
                 && capacity.group == group
@@ -209,24 +211,26 @@ impl Leaving {
         let group = cluster.capacity(node).group;
         let in_group = |other: &NodeIdx| cluster.capacity(*other).group == group;
         let members: Vec<NodeIdx> = scope.iter().copied().filter(in_group).collect();
-        let refuges: Vec<NodeIdx> = members.iter().copied().filter(|&o| o != node).collect();
+        let targets: Vec<NodeIdx> =
+            members.iter().copied().filter(|&member| member != node).collect();
         for &instance in &self.shared {
-            let found =
-                relocate(cluster, &layout, instance, &members, &refuges, Move::FailoverToAny, true);
-            match found {
+            let result =
+                relocate(cluster, &layout, instance, &members, &targets, Move::FailoverToAny, true);
+            match result {
                 Ok((_, change)) => layout.make(cluster, &change),
                 Err(_) => return false,
             }
         }
         let mut fixed = self.fixed.clone();
         fixed.sort_by_key(|&instance| std::cmp::Reverse(cluster.demand(instance).memory_mib));
-        fixed.into_iter().all(|instance| {
-            let found = make_anew(cluster, &layout, scope, instance, &refuges);
-            found.is_some_and(|(node, change)| {
-                layout.add_copy(cluster, instance, node, &change);
-                true
-            })
-        })
+        for instance in fixed {
+            let Some((target, change)) = make_anew(cluster, &layout, scope, instance, &targets)
+            else {
+                return false;
+            };
+            layout.add_copy(cluster, instance, target, &change);
+        }
+        true
     }
 }
 
@@ -236,14 +240,14 @@ fn make_anew(
     layout: &Layout,
     scope: &[NodeIdx],
     instance: InstanceIdx,
-    refuges: &[NodeIdx],
+    targets: &[NodeIdx],
 ) -> Option<(NodeIdx, Change)> {
     let mut balance = Balance::new(cluster, layout, scope);
     let mut best: Option<(f64, NodeIdx, Change)> = None;
-    for &node in refuges {
-        let place = Place { primary: node, secondary: None };
+    for &node in targets {
+        let placement = Place { primary: node, secondary: None };
         let Ok(()) = cluster.check_policy(instance, node) else { continue };
-        let Ok(change) = layout.admit(cluster, instance, place, true) else { continue };
+        let Ok(change) = layout.admit(cluster, instance, placement, true) else { continue };
         let score = balance.score_after(cluster, layout, &change);
         if best.as_ref().is_none_or(|(lowest, ..)| score <= *lowest) {
             best = Some((score, node, change));

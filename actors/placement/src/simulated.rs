@@ -43,7 +43,7 @@ pub enum SimulatedError {
 /// [`SimulatedError::TooMany`] if there are too many nodes.
 pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
     let mut description = Description::default();
-    for (at, text) in groups.iter().enumerate() {
+    for (index, text) in groups.iter().enumerate() {
         let parts: Vec<&str> = text.split(',').collect();
         let &[policy, n_nodes, disk, memory, n_cpus, ref rest @ ..] = parts.as_slice() else {
             return Err(SimulatedError::Parts { n: parts.len(), text: text.clone() });
@@ -57,13 +57,13 @@ pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
             "u" => Some(AllocPolicy::Unallocable),
             name => AllocPolicy::of_name(name),
         };
-        let wrong = |what, text: &str| SimulatedError::Part { what, text: text.to_owned() };
-        let count = |what, text: &str| {
+        let invalid = |name, text: &str| SimulatedError::Part { what: name, text: text.to_owned() };
+        let count = |name, text: &str| {
             let number = text.parse::<i64>().ok().filter(|number| (0..=SIZE_MAX).contains(number));
-            number.ok_or_else(|| wrong(what, text))
+            number.ok_or_else(|| invalid(name, text))
         };
-        let size = |what, text: &str| size_mib(text).map_err(|_| wrong(what, text));
-        let alloc_policy = policy.ok_or_else(|| wrong("allocation policy", parts[0]))?;
+        let size = |name, text: &str| size_mib(text).map_err(|_| invalid(name, text));
+        let alloc_policy = policy.ok_or_else(|| invalid("allocation policy", parts[0]))?;
         let n_nodes = usize::try_from(count("node count", n_nodes)?).unwrap_or(usize::MAX);
         if n_nodes > NODES_MAX.saturating_sub(description.nodes.len()) {
             return Err(SimulatedError::TooMany);
@@ -71,7 +71,7 @@ pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
         let exclusive_storage = match rest.get(1) {
             None | Some(&"False") => false,
             Some(&"True") => true,
-            Some(text) => return Err(wrong("exclusive storage", text)),
+            Some(text) => return Err(invalid("exclusive storage", text)),
         };
         let disk = size("disk size", disk)?;
         let memory = size("memory size", memory)?;
@@ -85,17 +85,17 @@ pub fn simulated(groups: &[String]) -> Result<Description, SimulatedError> {
             is_offline: false,
             n_spindles: rest.first().map_or(Ok(1), |text| count("spindles", text))?,
             exclusive_storage,
-            ..Node::unknown("", GroupIdx::of(at))
+            ..Node::unknown("", GroupIdx::of(index))
         };
         description.groups.push(Group {
-            name: format!("group-{:02}", at + 1),
-            uuid: format!("fake-uuid-{:02}", at + 1),
+            name: format!("group-{:02}", index + 1),
+            uuid: format!("fake-uuid-{:02}", index + 1),
             alloc_policy,
             ..Group::default()
         });
         description.nodes.extend((1..=n_nodes).map(|number| Node {
-            name: format!("node-{:02}-{number:03}", at + 1),
-            is_master: at == 0 && number == 1,
+            name: format!("node-{:02}-{number:03}", index + 1),
+            is_master: index == 0 && number == 1,
             ..node.clone()
         }));
     }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_letters_are_binary() {
+    fn lowercase_units_are_binary() {
         for (text, size) in [
             ("512", 512),
             ("64g", 65_536),

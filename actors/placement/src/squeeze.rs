@@ -48,7 +48,7 @@ pub fn reserve(spec: &Spec, factor: f64) -> Demand {
 pub fn has_reserve(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> bool {
     cluster.nodes().all(|node| {
         let mut load = *layout.load(node);
-        load.add_primary(cluster.capacity(node), reserve, (0, 0), false).is_ok()
+        load.add_primary(cluster.capacity(node), reserve, 0, 0, false).is_ok()
     })
 }
 
@@ -56,15 +56,15 @@ pub fn has_reserve(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> bool
 /// instance disks are excluded.
 #[must_use]
 pub fn offline_candidates(cluster: &Cluster, layout: &Layout) -> Vec<NodeIdx> {
-    let can_go = |&node: &NodeIdx| {
-        let described = cluster.description.node(node);
-        let is_bound = |instance| cluster.demand(instance).is_local;
-        !described.is_offline
-            && !described.is_master
+    let is_candidate = |&node: &NodeIdx| {
+        let description = cluster.description.node(node);
+        let has_local_disks = |instance| cluster.demand(instance).is_local;
+        !description.is_offline
+            && !description.is_master
             && layout.secondaries(node).next().is_none()
-            && !layout.primaries(node).any(is_bound)
+            && !layout.primaries(node).any(has_local_disks)
     };
-    let mut candidates: Vec<NodeIdx> = cluster.nodes().filter(can_go).collect();
+    let mut candidates: Vec<NodeIdx> = cluster.nodes().filter(is_candidate).collect();
     candidates.sort_by_key(|&node| std::cmp::Reverse(layout.load(node).n_primaries));
     candidates
 }
@@ -73,8 +73,8 @@ pub fn offline_candidates(cluster: &Cluster, layout: &Layout) -> Vec<NodeIdx> {
 #[must_use]
 pub fn online_candidates(cluster: &Cluster) -> Vec<NodeIdx> {
     let is_candidate = |&node: &NodeIdx| {
-        let described = cluster.description.node(node);
-        described.is_offline && is_standby(described)
+        let description = cluster.description.node(node);
+        description.is_offline && is_standby(description)
     };
     cluster.nodes().filter(is_candidate).collect()
 }
@@ -89,9 +89,11 @@ pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bo
         ..BalanceOptions::default()
     };
     let mut switched = cluster.clone();
-    nodes.iter().for_each(|&node| switched.set_offline(node, offline));
-    let all: Vec<NodeIdx> = switched.nodes().collect();
-    let mut steepest = Steepest::new(&switched, layout.clone(), &all, &options);
+    for &node in nodes {
+        switched.set_offline(node, offline);
+    }
+    let all_nodes: Vec<NodeIdx> = switched.nodes().collect();
+    let mut steepest = Steepest::new(&switched, layout.clone(), &all_nodes, &options);
     let steps = std::iter::from_fn(|| steepest.step()).collect();
     let layout = steepest.layout;
     Squeezed { nodes: nodes.to_vec(), cluster: switched, layout, steps }
@@ -101,15 +103,15 @@ pub fn switch(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx], offline: bo
 /// online nodes, and `reserve` must still fit on every node.
 #[must_use]
 pub fn nodes_to_offline(cluster: &Cluster, layout: &Layout, reserve: &Demand) -> Vec<NodeIdx> {
-    let mut chosen: Vec<NodeIdx> = Vec::new();
+    let mut selected: Vec<NodeIdx> = Vec::new();
     for &node in offline_candidates(cluster, layout).iter().rev() {
-        let mut more = vec![node];
-        more.extend(&chosen);
-        if leaves_reserve(cluster, layout, &more, true, reserve) {
-            chosen = more;
+        let mut extended = vec![node];
+        extended.extend(&selected);
+        if leaves_reserve(cluster, layout, &extended, true, reserve) {
+            selected = extended;
         }
     }
-    chosen
+    selected
 }
 
 /// The shortest prefix of the standby nodes that must be powered on so that `reserve` fits on every
@@ -138,6 +140,6 @@ fn leaves_reserve(
 }
 
 fn runs_all(cluster: &Cluster, layout: &Layout) -> bool {
-    let is_on = |place: Place| !cluster.capacity(place.primary).is_offline;
-    cluster.instances().all(|instance| is_on(layout.place(instance)))
+    let is_online = |placement: Place| !cluster.capacity(placement.primary).is_offline;
+    cluster.instances().all(|instance| is_online(layout.place(instance)))
 }

@@ -66,28 +66,28 @@ pub(crate) struct TagRules {
 
 impl TagRules {
     /// Extracts the rules from the cluster tags. `extra_exclusion` adds exclusion tag prefixes.
-    pub(crate) fn new(cluster_tags: &[String], more_exclusion: &[String]) -> Self {
-        let named = |prefix: &str| {
-            let named = cluster_tags.iter().filter_map(|tag| tag.strip_prefix(prefix));
-            named.filter(|name| !name.is_empty()).map(str::to_owned).collect::<Vec<_>>()
+    pub(crate) fn new(cluster_tags: &[String], extra_exclusion: &[String]) -> Self {
+        let values_of = |prefix: &str| {
+            let values = cluster_tags.iter().filter_map(|tag| tag.strip_prefix(prefix));
+            values.filter(|name| !name.is_empty()).map(str::to_owned).collect::<Vec<_>>()
         };
-        let of_nodes = |prefix| {
-            let names: Vec<String> = named(prefix);
+        let node_prefixes = |prefix| {
+            let names: Vec<String> = values_of(prefix);
             names.into_iter().map(|name| format!("{name}:")).collect()
         };
         let mut exclusion: Vec<String> =
-            more_exclusion.iter().map(|name| format!("{name}:")).collect();
-        exclusion.extend(named(EXCLUSION));
-        let allowed = named(ALLOW_MIGRATION);
+            extra_exclusion.iter().map(|name| format!("{name}:")).collect();
+        exclusion.extend(values_of(EXCLUSION));
+        let allowed = values_of(ALLOW_MIGRATION);
         let pair = |text: &String| {
             let (from, to) = text.split_once("::").filter(|(_, to)| !to.contains("::"))?;
             Some((from.to_owned(), to.to_owned()))
         };
         Self {
             exclusion,
-            locations: of_nodes(LOCATION),
-            desired_locations: named(DESIRED_LOCATION),
-            migration: of_nodes(MIGRATION),
+            locations: node_prefixes(LOCATION),
+            desired_locations: values_of(DESIRED_LOCATION),
+            migration: node_prefixes(MIGRATION),
             allowed_migrations: allowed.iter().filter_map(pair).collect(),
             tags: Interned::default(),
         }
@@ -119,8 +119,8 @@ impl TagRules {
     pub(crate) fn migration_taken(&mut self, node: &Node) -> Box<[u32]> {
         let own: Vec<&String> = beginning(&node.tags, &self.migration).collect();
         let allowed = self.allowed_migrations.iter();
-        let more = allowed.filter(|(_, to)| own.contains(&to)).map(|(from, _)| from);
-        self.tags.numbers(own.iter().copied().chain(more))
+        let extra = allowed.filter(|(_, to)| own.contains(&to)).map(|(from, _)| from);
+        self.tags.numbers(own.iter().copied().chain(extra))
     }
 }
 

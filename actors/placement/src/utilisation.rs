@@ -32,8 +32,8 @@ pub enum UtilisationError {
 /// [`UtilisationError::Words`] or [`UtilisationError::Number`] for the first invalid line.
 pub fn read(text: &str) -> Result<Utilisation, UtilisationError> {
     let mut used = Utilisation::new();
-    for (at, text) in text.lines().enumerate() {
-        let line = at + 1;
+    for (index, text) in text.lines().enumerate() {
+        let line = index + 1;
         let words: Vec<&str> = text.split(' ').collect();
         let &[name, ref numbers @ ..] = words.as_slice() else { continue };
         if numbers.len() != 4 {

@@ -16,8 +16,8 @@ impl FailCounts {
     }
 
     fn join(&mut self, other: Self) {
-        for (sum, one) in self.0.iter_mut().zip(other.0) {
-            *sum += one;
+        for (sum, count) in self.0.iter_mut().zip(other.0) {
+            *sum += count;
         }
     }
 
@@ -131,30 +131,31 @@ impl<M: Metric> Attempts<M> {
 /// the later candidate wins.
 pub(super) fn choose<T: Copy>(
     candidates: &[(f64, T)],
-    exact: impl Fn(T) -> Found<f64>,
-    mut is_good: impl FnMut(&Change) -> bool,
+    score_exactly: impl Fn(T) -> Found<f64>,
+    mut is_acceptable: impl FnMut(&Change) -> bool,
 ) -> Attempts<f64> {
     let n_candidates = candidates.len();
     let lowest = candidates.iter().map(|(score, _)| *score).fold(f64::INFINITY, f64::min);
     let margin = lowest + crate::score::TOLERANCE * lowest.abs().max(1.0);
     let mut attempts = Attempts::default();
-    let mut n_bad = 0;
+    let mut n_rejected = 0;
     // Usually one of the best candidates is acceptable, so the rest need no exact score.
     for is_near in [true, false] {
         let group = candidates.iter().filter(|(score, _)| (*score <= margin) == is_near);
-        let mut group: Vec<Found<f64>> = group.map(|(_, one)| exact(*one)).collect();
+        let mut group: Vec<Found<f64>> =
+            group.map(|(_, candidate)| score_exactly(*candidate)).collect();
         group.reverse();
         group.sort_by(|a, b| a.metric.total_cmp(&b.metric));
-        for found in group {
-            if is_good(&found.change) {
-                attempts.best = Some(found);
-                attempts.n_found = n_candidates - n_bad;
-                attempts.failures.add(FailMode::N1, n_bad);
+        for solution in group {
+            if is_acceptable(&solution.change) {
+                attempts.best = Some(solution);
+                attempts.n_found = n_candidates - n_rejected;
+                attempts.failures.add(FailMode::N1, n_rejected);
                 return attempts;
             }
-            n_bad += 1;
+            n_rejected += 1;
         }
     }
-    attempts.failures.add(FailMode::N1, n_bad);
+    attempts.failures.add(FailMode::N1, n_rejected);
     attempts
 }

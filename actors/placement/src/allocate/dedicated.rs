@@ -32,14 +32,14 @@ impl Metric for LostAllocations {
 /// Whether all nodes of `group` have exclusive storage. `None` means all allocable groups.
 #[must_use]
 pub fn is_dedicated(cluster: &Cluster, group: Option<&str>) -> bool {
-    let counts = |node: NodeIdx| {
-        let of_node = &cluster.description.groups[cluster.capacity(node).group.at()];
+    let is_relevant = |node: NodeIdx| {
+        let node_group = &cluster.description.groups[cluster.capacity(node).group.at()];
         match group {
-            Some(name) => of_node.name == name,
-            None => of_node.alloc_policy != AllocPolicy::Unallocable,
+            Some(name) => node_group.name == name,
+            None => node_group.alloc_policy != AllocPolicy::Unallocable,
         }
     };
-    cluster.nodes().all(|node| cluster.capacity(node).exclusive_storage || !counts(node))
+    cluster.nodes().all(|node| cluster.capacity(node).exclusive_storage || !is_relevant(node))
 }
 
 /// The minimum instance size of each policy range, largest disk first.
@@ -70,17 +70,17 @@ fn smallest(policy: &Policy) -> Vec<Demand> {
 }
 
 /// How many instances of each size would fit on a node.
-fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, kinds: &[Demand]) -> Vec<i64> {
+fn n_fitting(cluster: &Cluster, node: NodeIdx, load: &Load, sizes: &[Demand]) -> Vec<i64> {
     let capacity = cluster.capacity(node);
-    let n_fitting = |kind: &Demand| {
+    let n_fitting = |size: &Demand| {
         let mut load = *load;
         let mut n = 0;
-        while load.add_primary(capacity, kind, (0, 0), false).is_ok() {
+        while load.add_primary(capacity, size, 0, 0, false).is_ok() {
             n += 1;
         }
         n
     };
-    kinds.iter().map(n_fitting).collect()
+    sizes.iter().map(n_fitting).collect()
 }
 
 impl Wanted {
@@ -104,13 +104,13 @@ impl Wanted {
             let group = named_group(cluster, name)?;
             let attempts = attempt(group)?;
             let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
-            return Ok(Allocated { change: attempts.best.map(|found| found.change), log });
+            return Ok(Allocated { change: attempts.best.map(|solution| solution.change), log });
         }
         let groups = (0..cluster.description.groups.len()).map(GroupIdx::of);
         let groups = groups.filter(|&group| !cluster.nodes_of(group).is_empty());
         let tried: Tried<LostAllocations> = groups.map(|group| (group, attempt(group))).collect();
-        let (group, found, log) = best_group(cluster, tried, Vec::new())?;
-        Ok(Allocated::in_group(cluster, group, found.change, log))
+        let (group, solution, log) = best_group(cluster, tried, Vec::new())?;
+        Ok(Allocated::in_group(cluster, group, solution.change, log))
     }
 
     fn attempt_dedicated(
@@ -122,23 +122,28 @@ impl Wanted {
     ) -> Result<Attempts<LostAllocations>, AllocateError> {
         let nodes = cluster.nodes_of(group);
         let targets = Targets::among(cluster, &nodes, options, self.n_nodes, false);
-        if let Some(lack) = targets.lack(cluster) {
-            return Err(lack);
+        if let Some(error) = targets.lack(cluster) {
+            return Err(error);
         }
-        let kinds = smallest(&cluster.description.groups[group.at()].policy);
+        let sizes = smallest(&cluster.description.groups[group.at()].policy);
         let mut attempts = Attempts::default();
-        let mut attempt = |place: Place| {
-            let found = lose(cluster, layout, options, self.instance, place, &kinds);
-            let mut one = Attempts::default();
-            match found {
-                Ok(found) => (one.n_found, one.best) = (1, Some(found)),
-                Err(reason) => one.failures.add(reason, 1),
+        let mut attempt = |placement: Place| {
+            let result = lose(cluster, layout, options, self.instance, placement, &sizes);
+            let mut single = Attempts::default();
+            match result {
+                Ok(solution) => {
+                    single.n_found = 1;
+                    single.best = Some(solution);
+                }
+                Err(reason) => single.failures.add(reason, 1),
             }
-            attempts.join(one);
+            attempts.join(single);
         };
         match targets {
             Targets::Nodes(nodes) => {
-                nodes.iter().for_each(|&primary| attempt(Place { primary, secondary: None }));
+                for primary in nodes {
+                    attempt(Place { primary, secondary: None });
+                }
             }
             Targets::Pairs(primaries, secondaries) => {
                 for &primary in &primaries {
@@ -157,15 +162,15 @@ fn lose(
     layout: &Layout,
     options: &AllocateOptions,
     instance: InstanceIdx,
-    place: Place,
-    kinds: &[Demand],
+    placement: Place,
+    sizes: &[Demand],
 ) -> Result<Found<LostAllocations>, FailMode> {
-    cluster.check_policy(instance, place.primary)?;
-    let change = layout.admit(cluster, instance, place, options.ignore_soft_errors)?;
-    let mut metric = LostAllocations { lost: vec![0; kinds.len()], free_disk_mib: 0 };
+    cluster.check_policy(instance, placement.primary)?;
+    let change = layout.admit(cluster, instance, placement, options.ignore_soft_errors)?;
+    let mut metric = LostAllocations { lost: vec![0; sizes.len()], free_disk_mib: 0 };
     for (node, load) in change.loads() {
-        let before = n_fitting(cluster, node, layout.load(node), kinds);
-        let after = n_fitting(cluster, node, &load, kinds);
+        let before = n_fitting(cluster, node, layout.load(node), sizes);
+        let after = n_fitting(cluster, node, &load, sizes);
         for (lost, (before, after)) in metric.lost.iter_mut().zip(before.iter().zip(after)) {
             *lost += before - after;
         }

@@ -44,15 +44,15 @@ impl Wanted {
         options: &AllocateOptions,
     ) -> Result<Allocated, AllocateError> {
         let Some(name) = &self.group else {
-            let (group, found, log) = self.find_group(cluster, layout, options, None)?;
-            return Ok(Allocated::in_group(cluster, group, found.change, log));
+            let (group, solution, log) = self.find_group(cluster, layout, options, None)?;
+            return Ok(Allocated::in_group(cluster, group, solution.change, log));
         };
         let group = named_group(cluster, name)?;
         let nodes = cluster.nodes_of(group);
         check_networks(cluster, group, self.instance)?;
         let attempts = self.attempt(cluster, layout, options, &nodes, &nodes)?;
         let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
-        Ok(Allocated { change: attempts.best.map(|found| found.change), log })
+        Ok(Allocated { change: attempts.best.map(|solution| solution.change), log })
     }
 
     fn attempt(
@@ -64,8 +64,8 @@ impl Wanted {
         nodes: &[NodeIdx],
     ) -> Result<Attempts<f64>, AllocateError> {
         let targets = Targets::among(cluster, nodes, options, self.n_nodes, false);
-        if let Some(lack) = targets.lack(cluster) {
-            return Err(lack);
+        if let Some(error) = targets.lack(cluster) {
+            return Err(error);
         }
         Ok(Allocator { cluster, layout, options, scope }.attempt(self.instance, &targets))
     }
@@ -81,8 +81,9 @@ impl Wanted {
         let scope: Vec<NodeIdx> = cluster.nodes().collect();
         let mut tried = Tried::new();
         let mut log = Vec::new();
-        let all: Vec<GroupIdx> = (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
-        for &group in &all {
+        let all_groups: Vec<GroupIdx> =
+            (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
+        for &group in &all_groups {
             let nodes = cluster.nodes_of(group);
             if nodes.is_empty() || allowed.is_some_and(|allowed| !allowed.contains(&group)) {
                 continue;
@@ -101,7 +102,7 @@ impl Wanted {
             };
             return Err(AllocateError::NoAllowedGroup {
                 allowed: names(allowed.unwrap_or_default()),
-                all: names(&all),
+                all: names(&all_groups),
             });
         }
         best_group(cluster, tried, log)
@@ -162,7 +163,7 @@ pub(super) fn describe<M: Metric>(
             let policy = group.alloc_policy.as_str();
             format!("Group {} ({policy}): {}", group.name, attempts.describe(cluster))
         }
-        Err(why) => format!("Group {}: error {why}", group.name),
+        Err(error) => format!("Group {}: error {error}", group.name),
     }
 }
 
@@ -177,16 +178,16 @@ pub(super) fn best_group<M: Metric>(
     let policy = |group: GroupIdx| cluster.description.groups[group.at()].alloc_policy;
     let mut best: Option<(GroupIdx, Found<M>)> = None;
     for (group, result) in tried {
-        let Ok(Attempts { best: Some(found), .. }) = result else { continue };
+        let Ok(Attempts { best: Some(solution), .. }) = result else { continue };
         let is_better = best.as_ref().is_none_or(|(other, old)| {
-            (policy(group), &found.metric) <= (policy(*other), &old.metric)
+            (policy(group), &solution.metric) <= (policy(*other), &old.metric)
         });
         if policy(group) != AllocPolicy::Unallocable && is_better {
-            best = Some((group, found));
+            best = Some((group, solution));
         }
     }
     match best {
-        Some((group, found)) => Ok((group, found, log)),
+        Some((group, solution)) => Ok((group, solution, log)),
         None => Err(AllocateError::NoPlace { log }),
     }
 }

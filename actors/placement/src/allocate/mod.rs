@@ -93,9 +93,12 @@ impl Targets {
         match self {
             Self::Nodes(nodes) => nodes.is_empty().then_some(AllocateError::NoOnlineNodes),
             Self::Pairs(primaries, secondaries) => {
-                let has_other =
-                    |&a: &NodeIdx| secondaries.iter().any(|&b| a != b && group(a) == group(b));
-                (!primaries.iter().any(has_other)).then_some(AllocateError::TooFewOnlineNodes)
+                let has_partner = |&primary: &NodeIdx| {
+                    secondaries.iter().any(|&secondary| {
+                        primary != secondary && group(primary) == group(secondary)
+                    })
+                };
+                (!primaries.iter().any(has_partner)).then_some(AllocateError::TooFewOnlineNodes)
             }
         }
     }

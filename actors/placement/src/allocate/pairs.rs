@@ -54,13 +54,13 @@ impl Allocator<'_> {
         };
         search.as_secondary =
             secondaries.iter().map(|&node| search.as_secondary(node, 0)).collect();
-        let mut kept = Column::new(self.layout.loads.len());
+        let mut peer_memory = Column::new(self.layout.loads.len());
         let mut redundancy = self.redundancy();
         let mut attempts = Attempts::default();
         let mut candidates = Vec::new();
         for &primary in primaries {
-            kept.fill_kept_for(self.cluster, self.layout, primary);
-            search.with_primary(primary, &kept, &mut candidates, &mut attempts.failures);
+            peer_memory.fill_kept_for(self.cluster, self.layout, primary);
+            search.with_primary(primary, &peer_memory, &mut candidates, &mut attempts.failures);
             // Ganeti counts the N+1 failures separately for each primary node.
             if let Some(redundancy) = &mut redundancy {
                 attempts.join(search.choose(&candidates, |change| redundancy.holds_after(change)));
@@ -73,12 +73,12 @@ impl Allocator<'_> {
 }
 
 impl<const N: usize> Search<'_, N> {
-    fn as_secondary(&self, node: NodeIdx, kept: i64) -> Result<Shift<N>, FailMode> {
+    fn as_secondary(&self, node: NodeIdx, peer_memory: i64) -> Result<Shift<N>, FailMode> {
         let Allocator { cluster, layout, .. } = *self.allocator;
         let old: &Load = layout.load(node);
         let mut load = *old;
-        let kept = kept + self.demand.kept_memory_mib;
-        load.add_secondary(cluster.capacity(node), self.demand, kept, (false, false))?;
+        let peer_memory = peer_memory + self.demand.kept_memory_mib;
+        load.add_secondary(cluster.capacity(node), self.demand, peer_memory, false, false)?;
         Ok(self.outlook.shift(cluster, node, old, &load))
     }
 
@@ -90,10 +90,10 @@ impl<const N: usize> Search<'_, N> {
         let mut load = *old;
         let n_conflicts = layout.residents[node.at()].n_conflicts(self.demand, 0);
         let force = options.ignore_soft_errors;
-        load.add_primary(cluster.capacity(node), self.demand, (n_conflicts, 0), force)?;
-        let shift = self.outlook.shift(cluster, node, old, &load);
-        let new_pairs = self.outlook.balance().new_pairs(cluster, None, node, self.demand);
-        Ok((shift, new_pairs))
+        load.add_primary(cluster.capacity(node), self.demand, n_conflicts, 0, force)?;
+        let delta = self.outlook.shift(cluster, node, old, &load);
+        let exclusion_delta = self.outlook.balance().new_pairs(cluster, None, node, self.demand);
+        Ok((delta, exclusion_delta))
     }
 
     /// Adds the feasible pairs with this primary node to `candidates` and counts the other pairs in
@@ -101,45 +101,49 @@ impl<const N: usize> Search<'_, N> {
     fn with_primary(
         &self,
         primary: NodeIdx,
-        kept: &Column,
+        peer_memory: &Column,
         candidates: &mut Vec<(f64, Place)>,
         failures: &mut FailCounts,
     ) {
         let cluster = self.allocator.cluster;
         let group = cluster.capacity(primary).group;
-        let is_other = |node: NodeIdx| node != primary && cluster.capacity(node).group == group;
-        let (shift, new_pairs) = match self.as_primary(primary) {
-            Ok(possible) => possible,
+        let is_partner = |node: NodeIdx| node != primary && cluster.capacity(node).group == group;
+        let (delta, exclusion_delta) = match self.as_primary(primary) {
+            Ok(result) => result,
             Err(reason) => {
-                let n = self.secondaries.iter().filter(|&&node| is_other(node)).count();
+                let n = self.secondaries.iter().filter(|&&node| is_partner(node)).count();
                 failures.add(reason, n);
                 return;
             }
         };
-        let guests = self.outlook.guests(&shift);
-        for (&node, usual) in self.secondaries.iter().zip(&self.as_secondary) {
-            if !is_other(node) {
+        let guest_score = self.outlook.guests(&delta);
+        for (&node, precomputed) in self.secondaries.iter().zip(&self.as_secondary) {
+            if !is_partner(node) {
                 continue;
             }
-            let own;
-            let possible = match kept.of(node) {
-                0 => usual,
-                kept => {
-                    own = self.as_secondary(node, kept);
-                    &own
+            let recomputed;
+            let result = match peer_memory.of(node) {
+                0 => precomputed,
+                peer_memory => {
+                    recomputed = self.as_secondary(node, peer_memory);
+                    &recomputed
                 }
             };
-            match possible {
-                Ok(other) => {
-                    let place = Place { primary, secondary: Some(node) };
-                    let faults = if self.demand.is_forthcoming {
+            match result {
+                Ok(secondary_delta) => {
+                    let placement = Place { primary, secondary: Some(node) };
+                    let penalty = if self.demand.is_forthcoming {
                         0
                     } else {
-                        cluster.misplacement(self.demand, place)
+                        cluster.misplacement(self.demand, placement)
                     };
-                    let with = (&shift, guests);
-                    let score = self.outlook.score_of_pair(with, other, faults + new_pairs);
-                    candidates.push((score, place));
+                    let score = self.outlook.score_of_pair(
+                        &delta,
+                        guest_score,
+                        secondary_delta,
+                        penalty + exclusion_delta,
+                    );
+                    candidates.push((score, placement));
                 }
                 Err(reason) => failures.add(*reason, 1),
             }
@@ -149,16 +153,16 @@ impl<const N: usize> Search<'_, N> {
     fn choose(
         &self,
         candidates: &[(f64, Place)],
-        is_good: impl FnMut(&Change) -> bool,
+        is_acceptable: impl FnMut(&Change) -> bool,
     ) -> Attempts<f64> {
         let Allocator { cluster, layout, options, .. } = *self.allocator;
-        let exact = |place| {
+        let score_exactly = |placement| {
             let force = options.ignore_soft_errors;
-            let change = layout.admit(cluster, self.instance, place, force);
-            let change = change.expect("the same was possible a moment ago");
+            let change = layout.admit(cluster, self.instance, placement, force);
+            let change = change.expect("the placement was feasible when it was estimated");
             let metric = self.statistics.score_after(cluster, layout, &change);
             Found { change, metric }
         };
-        choose(candidates, exact, is_good)
+        choose(candidates, score_exactly, is_acceptable)
     }
 }

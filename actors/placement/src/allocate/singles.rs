@@ -15,27 +15,27 @@ impl Allocator<'_> {
     ) -> Attempts<f64> {
         let Self { cluster, layout, options, .. } = *self;
         let moments = Moments::of(balance);
-        let outlook = Outlook::new(balance, &moments);
+        let estimator = Outlook::new(balance, &moments);
         let mut attempts = Attempts::default();
         let mut candidates = Vec::new();
         for &node in nodes {
-            let place = Place { primary: node, secondary: None };
-            let change = cluster
-                .check_policy(instance, node)
-                .and_then(|()| layout.admit(cluster, instance, place, options.ignore_soft_errors));
+            let placement = Place { primary: node, secondary: None };
+            let change = cluster.check_policy(instance, node).and_then(|()| {
+                layout.admit(cluster, instance, placement, options.ignore_soft_errors)
+            });
             match change {
                 Ok(change) => {
-                    candidates.push((outlook.score_after(cluster, layout, &change), change));
+                    candidates.push((estimator.score_after(cluster, layout, &change), change));
                 }
                 Err(reason) => attempts.failures.add(reason, 1),
             }
         }
-        let exact = |change| {
+        let score_exactly = |change| {
             let metric = balance.clone().score_after(cluster, layout, &change);
             Found { change, metric }
         };
         let mut redundancy = self.redundancy();
-        attempts.join(choose(&candidates, exact, |change| {
+        attempts.join(choose(&candidates, score_exactly, |change| {
             redundancy.as_mut().is_none_or(|redundancy| redundancy.holds_after(change))
         }));
         attempts

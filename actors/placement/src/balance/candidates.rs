@@ -6,9 +6,9 @@
 
 use super::BalanceOptions;
 use super::copies::Copies;
-use crate::cluster::{Capacity, Cluster, Demand, Layout, Load, Move, Place};
+use crate::cluster::{Cluster, Demand, Layout, Load, Move, Place};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{ALL, Finalists, Footprint, Outlook, PLAIN, Part};
+use crate::score::{ALL, Finalists, Footprint, NodeRef, Outlook, PLAIN, Part};
 
 /// An instance and one of its moves.
 pub(crate) type Candidate = (InstanceIdx, Move);
@@ -16,7 +16,7 @@ pub(crate) type Candidate = (InstanceIdx, Move);
 /// Receives the moves that a search finds.
 pub(crate) trait Offers {
     /// Receives a move, its estimated score, and the resulting placement.
-    fn offer(&mut self, score: f64, candidate: Candidate, place: Place);
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place);
 }
 
 impl Offers for Finalists<Candidate> {
@@ -39,29 +39,29 @@ pub(crate) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// Offers all moves of an instance.
-    pub(crate) fn offer_all(&'a self, instance: InstanceIdx, offers: &mut impl Offers) {
+    pub(crate) fn offer_all(&'a self, instance: InstanceIdx, sink: &mut impl Offers) {
         if self.outlook.balance().is_plain() {
-            self.offer_moves::<PLAIN>(instance, offers)
+            self.offer_moves::<PLAIN>(instance, sink)
         } else {
-            self.offer_moves::<ALL>(instance, offers)
+            self.offer_moves::<ALL>(instance, sink)
         }
     }
 
-    fn offer_moves<const N: usize>(&'a self, instance: InstanceIdx, offers: &mut impl Offers) {
+    fn offer_moves<const N: usize>(&'a self, instance: InstanceIdx, sink: &mut impl Offers) {
         let guest = Guest::<N>::new(self, instance);
         match guest.old.secondary {
             Some(secondary) if guest.demand.has_secondary => {
-                guest.offer_mirrored(secondary, offers);
+                guest.offer_mirrored(secondary, sink);
             }
-            _ if self.options.instance_moves => guest.offer_shared(offers),
+            _ if self.options.instance_moves => guest.offer_shared(sink),
             _ => {}
         }
     }
 
     /// Pairs a node with its capacity.
     #[inline]
-    pub(super) fn at(&self, node: NodeIdx) -> (NodeIdx, &'a Capacity) {
-        (node, self.cluster.capacity(node))
+    pub(super) fn at(&self, node: NodeIdx) -> NodeRef<'a> {
+        NodeRef { idx: node, capacity: self.cluster.capacity(node) }
     }
 }
 
@@ -88,12 +88,13 @@ pub(super) struct Guest<'a, const N: usize> {
 
 impl<'a, const N: usize> Guest<'a, N> {
     fn new(search: &'a Search<'a>, instance: InstanceIdx) -> Self {
-        let Search { cluster, layout, outlook, options, .. } = *search;
+        let Search { cluster, layout, outlook: estimator, options, .. } = *search;
         let demand = cluster.demand(instance);
         let old = layout.place(instance);
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
         let force = options.ignore_soft_errors;
-        let (node, capacity) = search.at(old.primary);
+        let node = old.primary;
+        let capacity = cluster.capacity(node);
         let mut left = *layout.load(node);
         let n_conflicts = layout.residents[node.at()].n_conflicts(demand, 1);
         left.remove_primary(capacity, demand, n_conflicts, 0);
@@ -108,15 +109,15 @@ impl<'a, const N: usize> Guest<'a, N> {
             force_primary: force || is_offline(node),
             force_secondary: force || old.secondary.is_some_and(is_offline),
             left,
-            leaves: footprint.guest(outlook, (node, capacity), false),
+            leaves: footprint.guest(estimator, NodeRef { idx: node, capacity }, false),
             footprint,
         }
     }
 
     /// The change in penalties if `node` had this load.
     pub(super) fn new_faults(&self, node: NodeIdx, load: &Load) -> i64 {
-        let Search { cluster, layout, outlook, .. } = self.search;
-        outlook.new_faults(cluster.capacity(node), node, layout.load(node), load)
+        let Search { cluster, layout, outlook: estimator, .. } = self.search;
+        estimator.new_faults(cluster.capacity(node), node, layout.load(node), load)
     }
 
     #[inline]
@@ -140,75 +141,85 @@ impl<'a, const N: usize> Guest<'a, N> {
 
     /// The change in the penalties for failure domains, which do not depend on node loads.
     #[inline]
-    fn place_faults(&self, place: Place) -> i64 {
-        let Search { cluster, outlook, .. } = self.search;
-        let faults = misplacement(cluster, self.demand, place) - self.misplacement;
+    fn place_faults(&self, placement: Place) -> i64 {
+        let Search { cluster, outlook: estimator, .. } = self.search;
+        let penalty = misplacement(cluster, self.demand, placement) - self.misplacement;
         if self.demand.exclusion_tags.is_empty() {
-            return faults;
+            return penalty;
         }
         let from = Some(self.old.primary);
-        faults + outlook.balance().new_pairs(cluster, from, place.primary, self.demand)
+        penalty + estimator.balance().new_pairs(cluster, from, placement.primary, self.demand)
     }
 
     /// Offers a move. `disks` and `guest_score` are the two halves of its score.
     #[inline]
     pub(super) fn offer(
         &self,
-        offers: &mut impl Offers,
-        (wanted, place): (Move, Place),
-        (copies, n_faults): (&Part<N>, i64),
-        of_guests: f64,
+        sink: &mut impl Offers,
+        action: Move,
+        placement: Place,
+        disks: &Part<N>,
+        penalty: i64,
+        guest_score: f64,
     ) {
-        let n_faults = n_faults + self.place_faults(place);
-        let score = self.search.outlook.with_copies(copies, n_faults) + of_guests;
-        offers.offer(score, (self.instance, wanted), place);
+        let penalty = penalty + self.place_faults(placement);
+        let score = self.search.outlook.with_copies(disks, penalty) + guest_score;
+        sink.offer(score, (self.instance, action), placement);
     }
 
     /// The guest half of the score if the guest ran on `node`.
     #[inline]
     pub(super) fn score_on(&self, node: NodeIdx) -> f64 {
-        let outlook = self.search.outlook;
-        let comes = self.footprint.guest(outlook, self.search.at(node), true);
-        outlook.with_guests(&self.leaves.plus(&comes))
+        let estimator = self.search.outlook;
+        let addition = self.footprint.guest(estimator, self.search.at(node), true);
+        estimator.with_guests(&self.leaves.plus(&addition))
     }
 
-    fn offer_shared(&self, offers: &mut impl Offers) {
-        let Search { cluster, outlook, targets, .. } = *self.search;
+    fn offer_shared(&self, sink: &mut impl Offers) {
+        let Search { cluster, outlook: estimator, targets, .. } = *self.search;
         let old = self.old.primary;
-        let n_old_faults = self.new_faults(old, &self.left);
-        let leaves: Part<N> = self.footprint.copy(outlook, self.search.at(old), false);
+        let source_penalty = self.new_faults(old, &self.left);
+        let removal: Part<N> = self.footprint.copy(estimator, self.search.at(old), false);
         for &node in targets.iter().filter(|&&node| node != old) {
             if !cluster.can_migrate(old, node) {
                 continue;
             }
-            let Some(n_faults) = self.comes(node, self.force_primary) else { continue };
-            let comes = self.footprint.copy(outlook, self.search.at(node), true);
-            let place = Place { primary: node, ..self.old };
-            let copies = (&leaves.plus(&comes), n_old_faults + n_faults);
-            self.offer(offers, (Move::FailoverToAny(node), place), copies, self.score_on(node));
+            let Some(penalty) = self.comes(node, self.force_primary) else { continue };
+            let addition = self.footprint.copy(estimator, self.search.at(node), true);
+            let placement = Place { primary: node, ..self.old };
+            let disks = removal.plus(&addition);
+            let penalty = source_penalty + penalty;
+            self.offer(
+                sink,
+                Move::FailoverToAny(node),
+                placement,
+                &disks,
+                penalty,
+                self.score_on(node),
+            );
         }
     }
 
-    fn offer_mirrored(&self, secondary: NodeIdx, offers: &mut impl Offers) {
+    fn offer_mirrored(&self, secondary: NodeIdx, sink: &mut impl Offers) {
         let Search { cluster, targets, options, .. } = *self.search;
         let old = self.old.primary;
-        let copies = Copies::new(self, secondary);
+        let moves = Copies::new(self, secondary);
         if options.instance_moves && !cluster.capacity(secondary).is_offline {
-            copies.offer_failover(offers);
+            moves.offer_failover(sink);
         }
         if !options.disk_moves {
             return;
         }
         for &node in targets.iter().filter(|&&node| node != old && node != secondary) {
-            copies.offer(node, offers);
+            moves.offer(node, sink);
         }
     }
 }
 
-fn misplacement(cluster: &Cluster, demand: &Demand, place: Place) -> i64 {
-    if cluster.capacity(place.primary).is_offline || demand.is_forthcoming {
+fn misplacement(cluster: &Cluster, demand: &Demand, placement: Place) -> i64 {
+    if cluster.capacity(placement.primary).is_offline || demand.is_forthcoming {
         0
     } else {
-        cluster.misplacement(demand, place)
+        cluster.misplacement(demand, placement)
     }
 }

@@ -36,9 +36,9 @@ impl Keeper {
         force: bool,
     ) -> Option<Self> {
         let n_instances = load.n_primaries + load.n_secondaries;
-        let counts = load.fails_n1 && !guest.demand.is_forthcoming;
-        let n_faults = if counts { -n_instances } else { 0 };
-        Self::with(guest, capacity, load, (false, force), n_faults)
+        let is_penalized = load.fails_n1 && !guest.demand.is_forthcoming;
+        let penalty = if is_penalized { -n_instances } else { 0 };
+        Self::with(guest, capacity, load, false, force, penalty)
     }
 
     /// Checks one of the instance's current nodes. `load` must not include the instance.
@@ -46,14 +46,15 @@ impl Keeper {
         guest: &Guest<'_, N>,
         node: NodeIdx,
         load: &Load,
-        flags: (bool, bool),
+        has_disks: bool,
+        force: bool,
     ) -> Option<Self> {
         let capacity = guest.search.cluster.capacity(node);
-        let mut with_copy = *load;
-        with_copy.put_secondary(capacity, guest.demand, 0);
-        with_copy.fails_n1 &= guest.demand.is_forthcoming;
-        let n_faults = guest.new_faults(node, &with_copy);
-        Self::with(guest, capacity, load, flags, n_faults)
+        let mut with_replica = *load;
+        with_replica.put_secondary(capacity, guest.demand, 0);
+        with_replica.fails_n1 &= guest.demand.is_forthcoming;
+        let penalty = guest.new_faults(node, &with_replica);
+        Self::with(guest, capacity, load, has_disks, force, penalty)
     }
 
     #[inline]
@@ -61,31 +62,32 @@ impl Keeper {
         guest: &Guest<'_, N>,
         capacity: &Capacity,
         load: &Load,
-        flags: (bool, bool),
-        n_faults: i64,
+        has_disks: bool,
+        force: bool,
+        penalty: i64,
     ) -> Option<Self> {
         let demand = guest.demand;
         let own_mib = demand.kept_memory_mib;
-        load.check_secondary(capacity, demand, own_mib, flags).ok()?;
+        load.check_secondary(capacity, demand, own_mib, has_disks, force).ok()?;
         let is_real = !demand.is_forthcoming;
-        let is_judged = is_real && !capacity.is_offline;
+        let is_scored = is_real && !capacity.is_offline;
         Some(Self {
             unallocated_mib: load.unallocated_memory_mib(capacity),
             reserved_mib: load.reserved_memory_mib,
             own_mib: if is_real { own_mib } else { i64::MIN },
-            may_fail: flags.1 || load.fails_n1 || !is_real,
-            n_instances: if is_judged { load.n_primaries + load.n_secondaries + 1 } else { 0 },
-            n_faults,
+            may_fail: force || load.fails_n1 || !is_real,
+            n_instances: if is_scored { load.n_primaries + load.n_secondaries + 1 } else { 0 },
+            n_faults: penalty,
         })
     }
 
     /// Computes the reservation, given the `peer_memory_mib` that the node already reserves for the
     /// primary node. Returns `None` if the node would fail N+1 and is not allowed to.
     #[inline]
-    pub(super) fn keep(&self, kept_mib: i64) -> Option<Kept> {
-        let reserved_mib = self.reserved_mib.max(kept_mib.saturating_add(self.own_mib));
+    pub(super) fn keep(&self, peer_memory_mib: i64) -> Option<Kept> {
+        let reserved_mib = self.reserved_mib.max(peer_memory_mib.saturating_add(self.own_mib));
         let fails = self.unallocated_mib <= reserved_mib;
-        let n_faults = self.n_faults + if fails { self.n_instances } else { 0 };
-        (!fails || self.may_fail).then_some(Kept { reserved_mib, n_faults })
+        let penalty = self.n_faults + if fails { self.n_instances } else { 0 };
+        (!fails || self.may_fail).then_some(Kept { reserved_mib, n_faults: penalty })
     }
 }

@@ -38,26 +38,33 @@ pub struct BalanceOptions {
 
 impl BalanceOptions {
     /// Whether `evacuate_only` allows an instance with this placement to move.
-    pub(crate) fn wants(&self, cluster: &Cluster, instance: InstanceIdx, place: Place) -> bool {
+    pub(crate) fn wants(&self, cluster: &Cluster, instance: InstanceIdx, placement: Place) -> bool {
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
-        !self.evacuate_only || place.nodes().take(n_nodes).any(is_offline)
+        !self.evacuate_only || placement.nodes().take(n_nodes).any(is_offline)
     }
 
     /// Whether the options allow this move from the placement `from`.
-    pub(crate) fn allows(&self, cluster: &Cluster, from: Place, how: Move) -> bool {
+    pub(crate) fn allows(&self, cluster: &Cluster, from: Place, action: Move) -> bool {
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
-        let leaves =
+        let may_leave_primary =
             self.instance_moves && (!self.restricted_migration || is_offline(from.primary));
         let can_use_secondary = !from.secondary.is_some_and(is_offline);
-        match how {
+        match action {
             Move::Failover => self.instance_moves && can_use_secondary,
             Move::FailoverToAny(_) => self.instance_moves,
             Move::ReplaceSecondary(_) => self.disk_moves,
-            Move::ReplaceAndFailover(_) | Move::ReplaceBoth(..) => self.disk_moves && leaves,
-            Move::FailoverAndReplace(_) => self.disk_moves && leaves && can_use_secondary,
+            Move::ReplaceAndFailover(_) | Move::ReplaceBoth(..) => {
+                self.disk_moves && may_leave_primary
+            }
+            Move::FailoverAndReplace(_) => {
+                self.disk_moves && may_leave_primary && can_use_secondary
+            }
             Move::ReplacePrimary(_) => {
-                self.disk_moves && leaves && can_use_secondary && !self.restricted_migration
+                self.disk_moves
+                    && may_leave_primary
+                    && can_use_secondary
+                    && !self.restricted_migration
             }
         }
     }

@@ -48,10 +48,12 @@ impl<'a> Steepest<'a> {
     ) -> Self {
         let balance = Balance::new(cluster, &layout, nodes);
         let is_offline = |node: NodeIdx| cluster.capacity(node).is_offline;
-        let mut is_here = vec![false; layout.loads.len()];
-        nodes.iter().for_each(|node| is_here[node.at()] = true);
+        let mut is_in_scope = vec![false; layout.loads.len()];
+        for node in nodes {
+            is_in_scope[node.at()] = true;
+        }
         let may_move = |&instance: &InstanceIdx| {
-            cluster.demand(instance).is_movable && is_here[layout.place(instance).primary.at()]
+            cluster.demand(instance).is_movable && is_in_scope[layout.place(instance).primary.at()]
         };
         Self {
             cluster,
@@ -79,10 +81,10 @@ impl<'a> Steepest<'a> {
         if is_over || self.score.partial_cmp(&self.enough) != Some(std::cmp::Ordering::Greater) {
             return None;
         }
-        let (how, change, score) = self.best()?;
-        let is_worth =
+        let (action, change, score) = self.best()?;
+        let is_worthwhile =
             self.score > self.options.gain_min_below || self.score - score >= self.options.gain_min;
-        if !is_worth {
+        if !is_worthwhile {
             return None;
         }
         let instance = change.instance;
@@ -91,7 +93,7 @@ impl<'a> Steepest<'a> {
         self.layout.make(self.cluster, &change);
         self.score = score;
         self.n_moves += 1;
-        Some(Step { instance, how, from, to: change.place, score })
+        Some(Step { instance, how: action, from, to: change.place, score })
     }
 
     fn best(&mut self) -> Option<(Move, Change, f64)> {
@@ -99,15 +101,15 @@ impl<'a> Steepest<'a> {
         let mut best = None;
         let mut lowest = self.score;
         let force = self.options.ignore_soft_errors;
-        for (instance, how) in finalists.into_candidates() {
-            let Ok(change) = self.layout.attempt(self.cluster, instance, how, force) else {
-                debug_assert!(false, "a move that was found possible is not: {how:?}");
+        for (instance, action) in finalists.into_candidates() {
+            let Ok(change) = self.layout.attempt(self.cluster, instance, action, force) else {
+                debug_assert!(false, "the search offered an infeasible move: {action:?}");
                 continue;
             };
             let score = self.balance.score_after(self.cluster, &self.layout, &change);
             if score < lowest {
                 lowest = score;
-                best = Some((how, change, score));
+                best = Some((action, change, score));
             }
         }
         best
@@ -122,10 +124,10 @@ impl<'a> Steepest<'a> {
             targets: &self.targets,
             options: self.options,
         };
-        let wanted =
+        let may_move =
             |instance| self.options.wants(self.cluster, instance, self.layout.place(instance));
         let mut finalists = Finalists::new(self.score);
-        for &instance in self.movable.iter().filter(|&&instance| wanted(instance)) {
+        for &instance in self.movable.iter().filter(|&&instance| may_move(instance)) {
             search.offer_all(instance, &mut finalists);
         }
         finalists

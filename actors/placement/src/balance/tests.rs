@@ -13,39 +13,39 @@ use crate::score::{Balance, Moments, Outlook};
 struct Heard(BTreeMap<String, (f64, Candidate, Place)>);
 
 impl Offers for Heard {
-    fn offer(&mut self, score: f64, candidate: Candidate, place: Place) {
-        let before = self.0.insert(format!("{candidate:?}"), (score, candidate, place));
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place) {
+        let before = self.0.insert(format!("{candidate:?}"), (score, candidate, placement));
         assert!(before.is_none(), "{candidate:?} was offered twice");
     }
 }
 
-fn offered(made: &Made, options: &BalanceOptions, instance: InstanceIdx) -> Heard {
-    let balance = Balance::new(&made.cluster, &made.layout, &made.nodes);
+fn offered(sample: &Made, options: &BalanceOptions, instance: InstanceIdx) -> Heard {
+    let balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
     let moments = Moments::of(&balance);
-    let is_online = |node: &NodeIdx| !made.cluster.capacity(*node).is_offline;
-    let targets: Vec<NodeIdx> = made.nodes.iter().copied().filter(is_online).collect();
+    let is_online = |node: &NodeIdx| !sample.cluster.capacity(*node).is_offline;
+    let targets: Vec<NodeIdx> = sample.nodes.iter().copied().filter(is_online).collect();
     let search = Search {
-        cluster: &made.cluster,
-        layout: &made.layout,
+        cluster: &sample.cluster,
+        layout: &sample.layout,
         outlook: &Outlook::new(&balance, &moments),
         targets: &targets,
         options,
     };
-    let mut heard = Heard::default();
-    search.offer_all(instance, &mut heard);
-    heard
+    let mut recorded = Heard::default();
+    search.offer_all(instance, &mut recorded);
+    recorded
 }
 
-fn all_moves(made: &Made, instance: InstanceIdx) -> Vec<Move> {
-    let place = made.layout.place(instance);
+fn all_moves(sample: &Made, instance: InstanceIdx) -> Vec<Move> {
+    let placement = sample.layout.place(instance);
     let is_target = |node: &NodeIdx| {
-        !made.cluster.capacity(*node).is_offline && place.nodes().all(|n| n != *node)
+        !sample.cluster.capacity(*node).is_offline && placement.nodes().all(|used| used != *node)
     };
-    let targets = || made.nodes.iter().copied().filter(is_target);
-    if place.secondary.is_none() {
+    let targets = || sample.nodes.iter().copied().filter(is_target);
+    if placement.secondary.is_none() {
         return targets().map(Move::FailoverToAny).collect();
     }
-    let with_copy = targets().flat_map(|node| {
+    let disk_moves = targets().flat_map(|node| {
         [
             Move::ReplacePrimary(node),
             Move::ReplaceSecondary(node),
@@ -53,28 +53,29 @@ fn all_moves(made: &Made, instance: InstanceIdx) -> Vec<Move> {
             Move::FailoverAndReplace(node),
         ]
     });
-    std::iter::once(Move::Failover).chain(with_copy).collect()
+    std::iter::once(Move::Failover).chain(disk_moves).collect()
 }
 
 #[track_caller]
-fn assert_same(made: &Made, options: &BalanceOptions, instance: InstanceIdx, seed: u64) -> usize {
-    let mut offered = offered(made, options, instance).0;
-    let mut balance = Balance::new(&made.cluster, &made.layout, &made.nodes);
-    let from = made.layout.place(instance);
-    for how in all_moves(made, instance) {
-        let change = made.layout.attempt(&made.cluster, instance, how, options.ignore_soft_errors);
-        let is_allowed = options.allows(&made.cluster, from, how);
-        let heard = offered.remove(&format!("{:?}", (instance, how)));
-        let about = format!("seed {seed}, {how:?} from {from:?}, {options:?}");
-        match (change, heard) {
-            (Ok(change), Some((score, _, place))) if is_allowed => {
-                assert_eq!(place, change.place, "{about}");
-                let exact = balance.score_after(&made.cluster, &made.layout, &change);
-                assert!((exact - score).abs() < 1e-6, "{exact}, not {score}: {about}");
+fn assert_same(sample: &Made, options: &BalanceOptions, instance: InstanceIdx, seed: u64) -> usize {
+    let mut offered = offered(sample, options, instance).0;
+    let mut balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
+    let from = sample.layout.place(instance);
+    for action in all_moves(sample, instance) {
+        let change =
+            sample.layout.attempt(&sample.cluster, instance, action, options.ignore_soft_errors);
+        let is_allowed = options.allows(&sample.cluster, from, action);
+        let recorded = offered.remove(&format!("{:?}", (instance, action)));
+        let context = format!("seed {seed}, {action:?} from {from:?}, {options:?}");
+        match (change, recorded) {
+            (Ok(change), Some((score, _, placement))) if is_allowed => {
+                assert_eq!(placement, change.place, "{context}");
+                let exact = balance.score_after(&sample.cluster, &sample.layout, &change);
+                assert!((exact - score).abs() < 1e-6, "{exact}, not {score}: {context}");
             }
-            (Ok(_), None) => assert!(!is_allowed, "not offered: {about}"),
-            (Err(why), Some(_)) => panic!("offered in spite of {why:?}: {about}"),
-            (Ok(_), Some(_)) => panic!("offered, but not allowed: {about}"),
+            (Ok(_), None) => assert!(!is_allowed, "not offered: {context}"),
+            (Err(reason), Some(_)) => panic!("offered in spite of {reason:?}: {context}"),
+            (Ok(_), Some(_)) => panic!("offered, but not allowed: {context}"),
             (Err(_), None) => {}
         }
     }
@@ -84,23 +85,23 @@ fn assert_same(made: &Made, options: &BalanceOptions, instance: InstanceIdx, see
 
 #[test]
 fn exactly_the_possible_moves_are_offered_with_their_scores() {
-    let all = BalanceOptions::default();
+    let defaults = BalanceOptions::default();
     let choices = [
-        all.clone(),
-        BalanceOptions { ignore_soft_errors: true, ..all.clone() },
-        BalanceOptions { restricted_migration: true, ..all.clone() },
-        BalanceOptions { disk_moves: false, ..all.clone() },
-        BalanceOptions { instance_moves: false, ..all },
+        defaults.clone(),
+        BalanceOptions { ignore_soft_errors: true, ..defaults.clone() },
+        BalanceOptions { restricted_migration: true, ..defaults.clone() },
+        BalanceOptions { disk_moves: false, ..defaults.clone() },
+        BalanceOptions { instance_moves: false, ..defaults },
     ];
-    let mut n_looked_at = 0;
+    let mut n_checked = 0;
     for seed in 0..60 {
-        let made = made(seed);
+        let sample = made(seed);
         let options = &choices[seed as usize % choices.len()];
-        for instance in made.cluster.instances() {
-            if made.cluster.demand(instance).is_movable {
-                n_looked_at += assert_same(&made, options, instance, seed);
+        for instance in sample.cluster.instances() {
+            if sample.cluster.demand(instance).is_movable {
+                n_checked += assert_same(&sample, options, instance, seed);
             }
         }
     }
-    assert!(n_looked_at > 500, "{n_looked_at} instances show little");
+    assert!(n_checked > 500, "only {n_checked} instances were checked");
 }

@@ -14,32 +14,33 @@ impl Layout {
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
-        place: Place,
+        placement: Place,
         force: bool,
     ) -> Result<Change, FailMode> {
         let demand = cluster.demand(instance);
-        let node = place.primary;
+        let node = placement.primary;
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 0);
         // Most calls fail, so check before copying the load.
         self.load(node).check_primary(cluster.capacity(node), demand, n_conflicts, force)?;
         let mut load = *self.load(node);
-        let against = (n_conflicts, cluster.misplacement(demand, place));
-        load.put_primary(cluster.capacity(node), demand, against);
-        let Some(node) = place.secondary else {
-            return Ok(Change::new(instance, place, &[(place.primary, load)]));
+        let misplacement = cluster.misplacement(demand, placement);
+        load.put_primary(cluster.capacity(node), demand, n_conflicts, misplacement);
+        let Some(node) = placement.secondary else {
+            return Ok(Change::new(instance, placement, &[(placement.primary, load)]));
         };
-        let mut other = *self.load(node);
-        let kept = self.residents[node.at()].peers.of(place.primary) + demand.kept_memory_mib;
-        other.add_secondary(cluster.capacity(node), demand, kept, (false, false))?;
-        Ok(Change::new(instance, place, &[(place.primary, load), (node, other)]))
+        let mut secondary_load = *self.load(node);
+        let peer_memory =
+            self.residents[node.at()].peers.of(placement.primary) + demand.kept_memory_mib;
+        secondary_load.add_secondary(cluster.capacity(node), demand, peer_memory, false, false)?;
+        Ok(Change::new(instance, placement, &[(placement.primary, load), (node, secondary_load)]))
     }
 
     /// Removes an instance that has no secondary from its primary node, and returns that node.
     pub(crate) fn withdraw(&mut self, cluster: &Cluster, instance: InstanceIdx) -> NodeIdx {
-        let place = self.place(instance);
-        self.loads[place.primary.at()] = self.without_primary(cluster, instance);
-        self.leave(instance, cluster.demand(instance), place);
-        place.primary
+        let placement = self.place(instance);
+        self.loads[placement.primary.at()] = self.without_primary(cluster, instance);
+        self.leave(instance, cluster.demand(instance), placement);
+        placement.primary
     }
 
     /// Also counts an instance on `node`, as if it had been recreated there.

@@ -50,13 +50,13 @@ pub struct Capacity {
 }
 
 /// Rounds down. Values outside the range of `i64` saturate.
-#[expect(clippy::cast_possible_truncation, reason = "a cast of a fraction saturates")]
+#[expect(clippy::cast_possible_truncation, reason = "a float-to-integer cast saturates")]
 pub(crate) fn whole(value: f64) -> i64 {
     value.floor() as i64
 }
 
 /// Converts a count or size. These are far below 2^53, so the result is exact.
-#[expect(clippy::cast_precision_loss, reason = "limits of readers keep numbers small")]
+#[expect(clippy::cast_precision_loss, reason = "the parsers limit all numbers")]
 pub(crate) fn fraction(value: i64) -> f64 {
     value as f64
 }

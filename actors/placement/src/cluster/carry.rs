@@ -9,7 +9,7 @@ impl Layout {
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
-        place: Place,
+        placement: Place,
     ) -> Change {
         let old = self.place(instance);
         let demand = cluster.demand(instance);
@@ -19,25 +19,34 @@ impl Layout {
             loads[1] = (node, self.without_secondary(cluster, instance, node));
             n_loads = 2;
         }
-        let mut at = |node: NodeIdx| match loads[..n_loads].iter().position(|(n, _)| *n == node) {
-            Some(at) => at,
-            None => {
-                loads[n_loads] = (node, *self.load(node));
-                n_loads += 1;
-                n_loads - 1
-            }
-        };
-        let primary = at(place.primary);
-        let secondary = place.secondary.map(&mut at);
-        let n_own = u32::from(place.primary == old.primary);
-        let residents = &self.residents[place.primary.at()];
-        let against = (residents.n_conflicts(demand, n_own), cluster.misplacement(demand, place));
-        loads[primary].1.put_primary(cluster.capacity(place.primary), demand, against);
-        if let (Some(at), Some(node)) = (secondary, place.secondary) {
-            let kept = self.residents[node.at()].peers.of(place.primary) + demand.kept_memory_mib;
-            loads[at].1.put_secondary(cluster.capacity(node), demand, kept);
+        let mut position_of =
+            |node: NodeIdx| match loads[..n_loads].iter().position(|(touched, _)| *touched == node)
+            {
+                Some(index) => index,
+                None => {
+                    loads[n_loads] = (node, *self.load(node));
+                    n_loads += 1;
+                    n_loads - 1
+                }
+            };
+        let primary = position_of(placement.primary);
+        let secondary = placement.secondary.map(&mut position_of);
+        let n_own = u32::from(placement.primary == old.primary);
+        let residents = &self.residents[placement.primary.at()];
+        let n_conflicts = residents.n_conflicts(demand, n_own);
+        let misplacement = cluster.misplacement(demand, placement);
+        loads[primary].1.put_primary(
+            cluster.capacity(placement.primary),
+            demand,
+            n_conflicts,
+            misplacement,
+        );
+        if let (Some(index), Some(node)) = (secondary, placement.secondary) {
+            let peer_memory =
+                self.residents[node.at()].peers.of(placement.primary) + demand.kept_memory_mib;
+            loads[index].1.put_secondary(cluster.capacity(node), demand, peer_memory);
         }
-        Change::new(instance, place, &loads[..n_loads])
+        Change::new(instance, placement, &loads[..n_loads])
     }
 
     /// Moves an instance to another primary node. Returns the change that restores that node, or
@@ -50,14 +59,17 @@ impl Layout {
         force: bool,
     ) -> Option<Change> {
         let old = self.place(instance);
-        let place = Place { primary: node, secondary: None };
-        let change = self.admit(cluster, instance, place, force).ok()?;
-        let left = self.without_primary(cluster, instance);
-        let place = Place { primary: node, ..old };
+        let placement = Place { primary: node, secondary: None };
+        let change = self.admit(cluster, instance, placement, force).ok()?;
+        let source_load = self.without_primary(cluster, instance);
+        let placement = Place { primary: node, ..old };
         let (_, load) = change.loads().next()?;
-        let back = Change::new(instance, old, &[(node, *self.load(node))]);
-        self.make(cluster, &Change::new(instance, place, &[(node, load), (old.primary, left)]));
-        Some(back)
+        let undo = Change::new(instance, old, &[(node, *self.load(node))]);
+        self.make(
+            cluster,
+            &Change::new(instance, placement, &[(node, load), (old.primary, source_load)]),
+        );
+        Some(undo)
     }
 
     /// Moves an instance's replica to another secondary node. Returns the change that restores that
@@ -72,13 +84,16 @@ impl Layout {
         let demand = cluster.demand(instance);
         let secondary = old.secondary.filter(|_| node != old.primary)?;
         let mut load = *self.load(node);
-        let kept = self.residents[node.at()].peers.of(old.primary) + demand.kept_memory_mib;
-        load.add_secondary(cluster.capacity(node), demand, kept, (false, true)).ok()?;
-        let left = self.without_secondary(cluster, instance, secondary);
-        let place = Place { secondary: Some(node), ..old };
-        let back = Change::new(instance, old, &[(node, *self.load(node))]);
-        self.make(cluster, &Change::new(instance, place, &[(node, load), (secondary, left)]));
-        Some(back)
+        let peer_memory = self.residents[node.at()].peers.of(old.primary) + demand.kept_memory_mib;
+        load.add_secondary(cluster.capacity(node), demand, peer_memory, false, true).ok()?;
+        let source_load = self.without_secondary(cluster, instance, secondary);
+        let placement = Place { secondary: Some(node), ..old };
+        let undo = Change::new(instance, old, &[(node, *self.load(node))]);
+        self.make(
+            cluster,
+            &Change::new(instance, placement, &[(node, load), (secondary, source_load)]),
+        );
+        Some(undo)
     }
 
     /// Swaps an instance's primary and secondary nodes. Returns the change that restores the new
@@ -87,17 +102,20 @@ impl Layout {
         let old = self.place(instance);
         let demand = cluster.demand(instance);
         let secondary = old.secondary?;
-        let place = Place { primary: secondary, secondary: Some(old.primary) };
-        let mut runs = self.without_secondary(cluster, instance, secondary);
-        let against = (0, cluster.misplacement(demand, place));
-        runs.add_primary(cluster.capacity(secondary), demand, against, true).ok()?;
-        let mut copy = self.without_primary(cluster, instance);
-        let kept = self.residents[old.primary.at()].peers.of(secondary) + demand.kept_memory_mib;
+        let placement = Place { primary: secondary, secondary: Some(old.primary) };
+        let mut primary_load = self.without_secondary(cluster, instance, secondary);
+        let misplacement = cluster.misplacement(demand, placement);
+        primary_load
+            .add_primary(cluster.capacity(secondary), demand, 0, misplacement, true)
+            .ok()?;
+        let mut secondary_load = self.without_primary(cluster, instance);
+        let peer_memory =
+            self.residents[old.primary.at()].peers.of(secondary) + demand.kept_memory_mib;
         let capacity = cluster.capacity(old.primary);
-        copy.add_secondary(capacity, demand, kept, (false, true)).ok()?;
-        let loads = [(secondary, runs), (old.primary, copy)];
-        let back = Change::new(instance, old, &[(secondary, *self.load(secondary))]);
-        self.make(cluster, &Change::new(instance, place, &loads));
-        Some(back)
+        secondary_load.add_secondary(capacity, demand, peer_memory, false, true).ok()?;
+        let loads = [(secondary, primary_load), (old.primary, secondary_load)];
+        let undo = Change::new(instance, old, &[(secondary, *self.load(secondary))]);
+        self.make(cluster, &Change::new(instance, placement, &loads));
+        Some(undo)
     }
 }

@@ -34,8 +34,8 @@ impl Column {
     pub(crate) fn fill_kept_for(&mut self, cluster: &Cluster, layout: &Layout, node: NodeIdx) {
         self.clear();
         for instance in layout.primaries(node) {
-            if let Some(other) = layout.place(instance).secondary {
-                self.add(other, cluster.demand(instance).kept_memory_mib);
+            if let Some(secondary) = layout.place(instance).secondary {
+                self.add(secondary, cluster.demand(instance).kept_memory_mib);
             }
         }
     }

@@ -37,7 +37,7 @@ pub struct Demand {
 impl Demand {
     pub(crate) fn new(instance: &Instance, tags: &mut TagRules) -> Self {
         let is_in_use = instance.status != crate::description::InstanceStatus::AdminOffline;
-        let is_kept = is_in_use && instance.auto_balance;
+        let needs_reserve = is_in_use && instance.auto_balance;
         Self {
             memory_mib: instance.memory_mib,
             disk_mib: instance.disk_mib,
@@ -45,7 +45,7 @@ impl Demand {
             spindle_use: instance.spindle_use,
             n_spindles: instance.spindles(),
             uses_memory: instance.uses_memory(),
-            kept_memory_mib: if is_kept { instance.memory_mib } else { 0 },
+            kept_memory_mib: if needs_reserve { instance.memory_mib } else { 0 },
             is_local: instance.template.is_local(),
             has_secondary: instance.template.has_secondary(),
             is_forthcoming: instance.is_forthcoming,

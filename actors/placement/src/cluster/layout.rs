@@ -35,7 +35,7 @@ pub(crate) struct Residents {
 impl Residents {
     fn n_with(&self, tag: u32) -> u32 {
         match self.tags.binary_search_by_key(&tag, |(tag, _)| *tag) {
-            Ok(at) => self.tags[at].1,
+            Ok(index) => self.tags[index].1,
             Err(_) => 0,
         }
     }
@@ -53,18 +53,18 @@ impl Residents {
     pub(super) fn add_tags(&mut self, demand: &Demand) {
         for &tag in &demand.exclusion_tags {
             match self.tags.binary_search_by_key(&tag, |(tag, _)| *tag) {
-                Ok(at) => self.tags[at].1 += 1,
-                Err(at) => self.tags.insert(at, (tag, 1)),
+                Ok(index) => self.tags[index].1 += 1,
+                Err(index) => self.tags.insert(index, (tag, 1)),
             }
         }
     }
 
     fn remove_tags(&mut self, demand: &Demand) {
         for &tag in &demand.exclusion_tags {
-            if let Ok(at) = self.tags.binary_search_by_key(&tag, |(tag, _)| *tag) {
-                self.tags[at].1 -= 1;
-                if self.tags[at].1 == 0 {
-                    self.tags.remove(at);
+            if let Ok(index) = self.tags.binary_search_by_key(&tag, |(tag, _)| *tag) {
+                self.tags[index].1 -= 1;
+                if self.tags[index].1 == 0 {
+                    self.tags.remove(index);
                 }
             }
         }
@@ -104,8 +104,8 @@ impl Layout {
             places: Vec::with_capacity(description.instances.len()),
         };
         for (instance, idx) in description.instances.iter().zip(cluster.instances()) {
-            let place = Place { primary: instance.primary, secondary: instance.secondary };
-            layout.places.push(place);
+            let placement = Place { primary: instance.primary, secondary: instance.secondary };
+            layout.places.push(placement);
             layout.settle(cluster, idx);
         }
         for node in cluster.nodes() {
@@ -126,16 +126,16 @@ impl Layout {
     /// Counts an existing instance. The reported free resources already account for it.
     fn settle(&mut self, cluster: &Cluster, instance: InstanceIdx) {
         let demand = cluster.demand(instance);
-        let place = self.places[instance.at()];
-        let node = place.primary;
+        let placement = self.places[instance.at()];
+        let node = placement.primary;
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 0);
-        let misplacement = cluster.misplacement(demand, place);
+        let misplacement = cluster.misplacement(demand, placement);
         let load = &mut self.loads[node.at()];
         load.settle_primary(cluster.capacity(node), demand, n_conflicts, misplacement);
-        if let Some(node) = place.secondary {
+        if let Some(node) = placement.secondary {
             self.loads[node.at()].settle_secondary(cluster.capacity(node), demand);
         }
-        self.enter(instance, demand, place);
+        self.enter(instance, demand, placement);
     }
 
     /// The nodes of an instance.
@@ -183,8 +183,8 @@ impl Layout {
             self.loads[node.at()] = load;
         }
         match self.places.get(change.instance.at()) {
-            Some(&place) => {
-                self.leave(change.instance, demand, place);
+            Some(&placement) => {
+                self.leave(change.instance, demand, placement);
                 self.places[change.instance.at()] = change.place;
             }
             None => self.places.push(change.place),
@@ -192,34 +192,34 @@ impl Layout {
         self.enter(change.instance, demand, change.place);
     }
 
-    fn enter(&mut self, instance: InstanceIdx, demand: &Demand, place: Place) {
-        let primary = &mut self.residents[place.primary.at()];
+    fn enter(&mut self, instance: InstanceIdx, demand: &Demand, placement: Place) {
+        let primary = &mut self.residents[placement.primary.at()];
         primary.add_tags(demand);
         if demand.is_forthcoming {
             return;
         }
         primary.primaries.push(instance);
-        if let Some(node) = place.secondary {
+        if let Some(node) = placement.secondary {
             let secondary = &mut self.residents[node.at()];
             secondary.secondaries.push(instance);
-            let memory = secondary.peers.of(place.primary) + demand.kept_memory_mib;
-            secondary.peers.set(place.primary, memory);
+            let memory = secondary.peers.of(placement.primary) + demand.kept_memory_mib;
+            secondary.peers.set(placement.primary, memory);
         }
     }
 
-    pub(super) fn leave(&mut self, instance: InstanceIdx, demand: &Demand, place: Place) {
-        let primary = &mut self.residents[place.primary.at()];
+    pub(super) fn leave(&mut self, instance: InstanceIdx, demand: &Demand, placement: Place) {
+        let primary = &mut self.residents[placement.primary.at()];
         primary.remove_tags(demand);
         if demand.is_forthcoming {
             return;
         }
         primary.primaries.retain(|other| *other != instance);
-        if let Some(node) = place.secondary {
+        if let Some(node) = placement.secondary {
             let secondary = &mut self.residents[node.at()];
             secondary.secondaries.retain(|other| *other != instance);
-            match secondary.peers.of(place.primary) - demand.kept_memory_mib {
-                memory if memory > 0 => secondary.peers.set(place.primary, memory),
-                _ => secondary.peers.remove(place.primary),
+            match secondary.peers.of(placement.primary) - demand.kept_memory_mib {
+                memory if memory > 0 => secondary.peers.set(placement.primary, memory),
+                _ => secondary.peers.remove(placement.primary),
             }
         }
     }
@@ -246,8 +246,8 @@ impl Load {
             self.instance_memory_mib += demand.memory_mib;
         }
         self.real.n_vcpus += demand.n_vcpus;
-        for (sum, one) in self.utilisation.iter_mut().zip(demand.utilisation) {
-            *sum += one;
+        for (sum, value) in self.utilisation.iter_mut().zip(demand.utilisation) {
+            *sum += value;
         }
         self.n_primaries += 1;
         self.misplacement += misplacement;

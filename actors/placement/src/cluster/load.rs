@@ -144,8 +144,8 @@ impl Load {
             self.judge_n1(capacity);
             self.real.give_disks(capacity, demand);
             self.real.n_vcpus -= demand.n_vcpus;
-            for (sum, one) in self.utilisation.iter_mut().zip(demand.utilisation) {
-                *sum -= one;
+            for (sum, value) in self.utilisation.iter_mut().zip(demand.utilisation) {
+                *sum -= value;
             }
             self.n_primaries -= 1;
             self.misplacement -= misplacement;
@@ -187,16 +187,16 @@ impl Load {
             if demand.is_local {
                 self.real.with_disks(capacity, demand).check_disks(capacity, !force, false)?;
             }
-            match () {
-                () if force => {}
-                () if unallocated <= self.reserved_memory_mib && !self.fails_n1 => {
+            if !force {
+                if unallocated <= self.reserved_memory_mib && !self.fails_n1 {
                     return Err(FailMode::Mem);
                 }
-                () if self.real.n_vcpus + demand.n_vcpus > capacity.n_vcpus_max => {
+                if self.real.n_vcpus + demand.n_vcpus > capacity.n_vcpus_max {
                     return Err(FailMode::Cpu);
                 }
-                () if n_conflicts > 0 => return Err(FailMode::Tags),
-                () => {}
+                if n_conflicts > 0 {
+                    return Err(FailMode::Tags);
+                }
             }
         }
         if force { Ok(()) } else { self.check_planned_primary(capacity, demand) }
@@ -225,15 +225,15 @@ impl Load {
         demand: &Demand,
         n_conflicts: i64,
     ) -> i64 {
-        let of_tags = 2 * n_conflicts;
+        let tag_penalty = 2 * n_conflicts;
         if demand.is_forthcoming {
-            return of_tags;
+            return tag_penalty;
         }
         let n_instances = self.n_primaries + self.n_secondaries;
         let memory = if demand.uses_memory { demand.memory_mib } else { 0 };
         let fails_n1 = self.unallocated_memory_mib(capacity) - memory <= self.reserved_memory_mib;
         let n_failing = if fails_n1 { n_instances + 1 } else { 0 };
-        of_tags + n_failing - if self.fails_n1 { n_instances } else { 0 }
+        tag_penalty + n_failing - if self.fails_n1 { n_instances } else { 0 }
     }
 
     /// Adds a primary instance without checking that it fits.
@@ -241,7 +241,8 @@ impl Load {
         &mut self,
         capacity: &Capacity,
         demand: &Demand,
-        (n_conflicts, misplacement): (i64, i64),
+        n_conflicts: i64,
+        misplacement: i64,
     ) {
         if !demand.is_forthcoming {
             if demand.uses_memory {
@@ -250,8 +251,8 @@ impl Load {
             self.judge_n1(capacity);
             self.real.take_disks(capacity, demand);
             self.real.n_vcpus += demand.n_vcpus;
-            for (sum, one) in self.utilisation.iter_mut().zip(demand.utilisation) {
-                *sum += one;
+            for (sum, value) in self.utilisation.iter_mut().zip(demand.utilisation) {
+                *sum += value;
             }
             self.n_primaries += 1;
             self.misplacement += misplacement;
@@ -270,11 +271,12 @@ impl Load {
         &mut self,
         capacity: &Capacity,
         demand: &Demand,
-        (n_conflicts, misplacement): (i64, i64),
+        n_conflicts: i64,
+        misplacement: i64,
         force: bool,
     ) -> Result<(), FailMode> {
         self.check_primary(capacity, demand, n_conflicts, force)?;
-        self.put_primary(capacity, demand, (n_conflicts, misplacement));
+        self.put_primary(capacity, demand, n_conflicts, misplacement);
         Ok(())
     }
 
@@ -287,18 +289,19 @@ impl Load {
         capacity: &Capacity,
         demand: &Demand,
         peer_memory: i64,
-        (disks_are_there, force): (bool, bool),
+        has_disks: bool,
+        force: bool,
     ) -> Result<(), FailMode> {
         if !demand.has_secondary && (!demand.is_forthcoming || !force) {
             return Err(FailMode::Disk);
         }
-        let kept = demand.kept_memory_mib;
+        let failover_memory = demand.kept_memory_mib;
         if !demand.is_forthcoming {
             let real = self.real.with_disks(capacity, demand);
-            real.check_disks(capacity, !force, disks_are_there)?;
+            real.check_disks(capacity, !force, has_disks)?;
             let unallocated = self.unallocated_memory_mib(capacity);
             let fails_n1 = unallocated <= self.reserved_memory_mib.max(peer_memory);
-            if !force && (kept >= unallocated || (fails_n1 && !self.fails_n1)) {
+            if !force && (failover_memory >= unallocated || (fails_n1 && !self.fails_n1)) {
                 return Err(FailMode::Mem);
             }
         }
@@ -306,7 +309,7 @@ impl Load {
             return Ok(());
         }
         self.planned.with_disks(capacity, demand).check_disks(capacity, true, false)?;
-        if kept >= self.planned_free_memory_mib { Err(FailMode::Mem) } else { Ok(()) }
+        if failover_memory >= self.planned_free_memory_mib { Err(FailMode::Mem) } else { Ok(()) }
     }
 
     /// Adds a secondary instance without checking that it fits.
@@ -330,9 +333,10 @@ impl Load {
         capacity: &Capacity,
         demand: &Demand,
         peer_memory: i64,
-        flags: (bool, bool),
+        has_disks: bool,
+        force: bool,
     ) -> Result<(), FailMode> {
-        self.check_secondary(capacity, demand, peer_memory, flags)?;
+        self.check_secondary(capacity, demand, peer_memory, has_disks, force)?;
         self.put_secondary(capacity, demand, peer_memory);
         Ok(())
     }

@@ -144,28 +144,29 @@ impl Cluster {
     }
 
     /// How many failure domains two nodes share.
-    pub(crate) fn n_shared_locations(&self, a: NodeIdx, b: NodeIdx) -> i64 {
-        n_common(&self.capacity(a).locations, &self.capacity(b).locations)
+    pub(crate) fn n_shared_locations(&self, first: NodeIdx, second: NodeIdx) -> i64 {
+        n_common(&self.capacity(first).locations, &self.capacity(second).locations)
     }
 
     /// The location penalty of a placement: the failure domains that both nodes share, plus the
     /// desired locations that the primary node lacks.
     #[inline]
-    pub(crate) fn misplacement(&self, demand: &Demand, place: Place) -> i64 {
-        let capacity = self.capacity(place.primary);
+    pub(crate) fn misplacement(&self, demand: &Demand, placement: Place) -> i64 {
+        let capacity = self.capacity(placement.primary);
         // Most clusters define no failure domains.
         if capacity.locations.is_empty() && demand.desired_locations.is_empty() {
             return 0;
         }
         let unmet = demand.desired_locations.len() as i64
             - n_common(&demand.desired_locations, &capacity.locations);
-        let shared = |secondary| self.n_shared_locations(place.primary, secondary);
-        unmet + place.secondary.map_or(0, shared)
+        let shared = |secondary| self.n_shared_locations(placement.primary, secondary);
+        unmet + placement.secondary.map_or(0, shared)
     }
 
     /// Whether guests can migrate from one node to another.
     pub(crate) fn can_migrate(&self, from: NodeIdx, to: NodeIdx) -> bool {
-        let sent = &self.capacity(from).migration_sent;
-        sent.is_empty() || n_common(sent, &self.capacity(to).migration_taken) == sent.len() as i64
+        let required = &self.capacity(from).migration_sent;
+        required.is_empty()
+            || n_common(required, &self.capacity(to).migration_taken) == required.len() as i64
     }
 }

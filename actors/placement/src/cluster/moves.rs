@@ -38,10 +38,10 @@ pub struct Change {
 }
 
 impl Change {
-    pub(crate) fn new(instance: InstanceIdx, place: Place, loads: &[(NodeIdx, Load)]) -> Self {
-        let mut all = [(NodeIdx(0), Load::default()); 4];
-        all[..loads.len()].copy_from_slice(loads);
-        Self { instance, place, loads: all, n_loads: loads.len() }
+    pub(crate) fn new(instance: InstanceIdx, placement: Place, loads: &[(NodeIdx, Load)]) -> Self {
+        let mut padded = [(NodeIdx(0), Load::default()); 4];
+        padded[..loads.len()].copy_from_slice(loads);
+        Self { instance, place: placement, loads: padded, n_loads: loads.len() }
     }
 
     /// The affected nodes and their loads after the change.
@@ -64,11 +64,11 @@ impl Layout {
     /// The load of an instance's primary node without that instance.
     pub(super) fn without_primary(&self, cluster: &Cluster, instance: InstanceIdx) -> Load {
         let demand = cluster.demand(instance);
-        let place = self.place(instance);
-        let node = place.primary;
+        let placement = self.place(instance);
+        let node = placement.primary;
         let mut load = *self.load(node);
         let n_conflicts = self.residents[node.at()].n_conflicts(demand, 1);
-        let misplacement = cluster.misplacement(demand, place);
+        let misplacement = cluster.misplacement(demand, placement);
         load.remove_primary(cluster.capacity(node), demand, n_conflicts, misplacement);
         load
     }
@@ -83,9 +83,13 @@ impl Layout {
         let demand = cluster.demand(instance);
         let primary = self.place(instance).primary;
         let peers = &self.residents[node.at()].peers;
-        let kept = peers.of(primary) - demand.kept_memory_mib;
+        let peer_memory = peers.of(primary) - demand.kept_memory_mib;
         let mut load = *self.load(node);
-        load.remove_secondary(cluster.capacity(node), demand, peers.highest_with(primary, kept));
+        load.remove_secondary(
+            cluster.capacity(node),
+            demand,
+            peers.highest_with(primary, peer_memory),
+        );
         load
     }
 
@@ -99,23 +103,25 @@ impl Layout {
         &self,
         cluster: &Cluster,
         instance: InstanceIdx,
-        wanted: Move,
+        action: Move,
         force: bool,
     ) -> Result<Change, FailMode> {
         let demand = cluster.demand(instance);
         let old = self.place(instance);
         let mover = Mover { cluster, layout: self, instance, demand, old, force };
-        if let Move::FailoverToAny(node) = wanted {
+        if let Move::FailoverToAny(node) = action {
             return mover.failover_to_any(node);
         }
         let Some(secondary) = old.secondary else { return Err(FailMode::Internal) };
-        match wanted {
+        match action {
             Move::FailoverToAny(_) | Move::Failover => mover.failover(secondary),
             Move::ReplacePrimary(node) => mover.replace_primary(secondary, node),
             Move::ReplaceSecondary(node) => mover.replace_secondary(secondary, node),
             Move::ReplaceAndFailover(node) => mover.replace_and_failover(secondary, node),
             Move::FailoverAndReplace(node) => mover.failover_and_replace(secondary, node),
-            Move::ReplaceBoth(node, other) => mover.replace_both(secondary, node, other),
+            Move::ReplaceBoth(node, new_secondary) => {
+                mover.replace_both(secondary, node, new_secondary)
+            }
         }
     }
 }
@@ -146,28 +152,43 @@ impl Mover<'_> {
     /// Adds the instance as a primary to `load`, which is the load of `node`.
     fn as_primary(
         &self,
-        (node, mut load): (NodeIdx, Load),
+        node: NodeIdx,
+        mut load: Load,
         secondary: Option<NodeIdx>,
         force: bool,
     ) -> Result<Load, FailMode> {
         // On its old node, the instance must not conflict with its own tags.
         let n_own = u32::from(node == self.old.primary);
         let n_conflicts = self.layout.residents[node.at()].n_conflicts(self.demand, n_own);
-        let against = (n_conflicts, self.misplacement(node, secondary));
-        load.add_primary(self.cluster.capacity(node), self.demand, against, force)?;
+        let misplacement = self.misplacement(node, secondary);
+        load.add_primary(
+            self.cluster.capacity(node),
+            self.demand,
+            n_conflicts,
+            misplacement,
+            force,
+        )?;
         Ok(load)
     }
 
     /// Adds the instance as a secondary to `load`, which is the load of `node`.
     fn as_secondary(
         &self,
-        (node, mut load): (NodeIdx, Load),
+        node: NodeIdx,
+        mut load: Load,
         primary: NodeIdx,
-        flags: (bool, bool),
+        has_disks: bool,
+        force: bool,
     ) -> Result<Load, FailMode> {
-        let kept = self.layout.residents[node.at()].peers.of(primary);
-        let kept = kept + self.demand.kept_memory_mib;
-        load.add_secondary(self.cluster.capacity(node), self.demand, kept, flags)?;
+        let peer_memory = self.layout.residents[node.at()].peers.of(primary);
+        let peer_memory = peer_memory + self.demand.kept_memory_mib;
+        load.add_secondary(
+            self.cluster.capacity(node),
+            self.demand,
+            peer_memory,
+            has_disks,
+            force,
+        )?;
         Ok(load)
     }
 
@@ -177,24 +198,28 @@ impl Mover<'_> {
 
     fn failover(&self, secondary: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
-        let left = self.left_secondary(secondary);
+        let vacated = self.left_secondary(secondary);
         let is_offline = self.is_offline(old);
         let force = is_offline || self.force;
         self.check_migration(old, secondary)?;
-        let primary = self.as_primary((secondary, left), Some(old), force)?;
-        let left = self.left_primary();
-        let other = self.as_secondary((old, left), secondary, (is_offline, force))?;
-        Ok(self.change(secondary, old, &[(secondary, primary), (old, other)]))
+        let primary_load = self.as_primary(secondary, vacated, Some(old), force)?;
+        let vacated = self.left_primary();
+        let secondary_load = self.as_secondary(old, vacated, secondary, is_offline, force)?;
+        Ok(self.change(secondary, old, &[(secondary, primary_load), (old, secondary_load)]))
     }
 
     fn failover_to_any(&self, node: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, node)?;
-        let primary =
-            self.as_primary((node, *self.layout.load(node)), self.old.secondary, force)?;
-        let place = Place { primary: node, ..self.old };
-        Ok(Change::new(self.instance, place, &[(node, primary), (old, self.left_primary())]))
+        let primary_load =
+            self.as_primary(node, *self.layout.load(node), self.old.secondary, force)?;
+        let placement = Place { primary: node, ..self.old };
+        Ok(Change::new(
+            self.instance,
+            placement,
+            &[(node, primary_load), (old, self.left_primary())],
+        ))
     }
 
     fn replace_primary(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
@@ -203,70 +228,82 @@ impl Mover<'_> {
         self.check_migration(old, secondary)?;
         self.check_migration(secondary, node)?;
         // The guest runs on the secondary node while its disks are copied to the new node.
-        let left = self.left_secondary(secondary);
-        let mut between = self.as_primary((secondary, left), Some(node), force)?;
+        let vacated = self.left_secondary(secondary);
+        let mut interim_load = self.as_primary(secondary, vacated, Some(node), force)?;
         let n_conflicts = self.layout.residents[secondary.at()].n_conflicts(self.demand, 0);
         let misplacement = self.misplacement(secondary, Some(node));
         let capacity = self.cluster.capacity(secondary);
-        between.remove_primary(capacity, self.demand, n_conflicts, misplacement);
-        let target = (node, *self.layout.load(node));
-        let primary = self.as_primary(target, Some(secondary), force)?;
-        let other = self.as_secondary((secondary, between), node, (false, force))?;
-        let left = (old, self.left_primary());
-        Ok(self.change(node, secondary, &[(node, primary), (secondary, other), left]))
+        interim_load.remove_primary(capacity, self.demand, n_conflicts, misplacement);
+        let target_load = *self.layout.load(node);
+        let primary_load = self.as_primary(node, target_load, Some(secondary), force)?;
+        let secondary_load = self.as_secondary(secondary, interim_load, node, false, force)?;
+        let vacated = (old, self.left_primary());
+        Ok(self.change(
+            node,
+            secondary,
+            &[(node, primary_load), (secondary, secondary_load), vacated],
+        ))
     }
 
     fn replace_secondary(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
         let force = self.is_offline(secondary) || self.force;
-        let target = (node, *self.layout.load(node));
-        let other = self.as_secondary(target, old, (false, force))?;
-        let primary = self.as_primary((old, self.left_primary()), Some(node), true)?;
-        let left = (secondary, self.left_secondary(secondary));
-        Ok(self.change(old, node, &[(old, primary), (node, other), left]))
+        let target_load = *self.layout.load(node);
+        let secondary_load = self.as_secondary(node, target_load, old, false, force)?;
+        let primary_load = self.as_primary(old, self.left_primary(), Some(node), true)?;
+        let vacated = (secondary, self.left_secondary(secondary));
+        Ok(self.change(old, node, &[(old, primary_load), (node, secondary_load), vacated]))
     }
 
     fn replace_and_failover(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
         self.check_migration(old, node)?;
-        let target = (node, *self.layout.load(node));
-        let primary = self.as_primary(target, Some(old), self.force)?;
+        let target_load = *self.layout.load(node);
+        let primary_load = self.as_primary(node, target_load, Some(old), self.force)?;
         let force = self.is_offline(secondary) || self.force;
-        let other = self.as_secondary((old, self.left_primary()), node, (false, force))?;
-        let left = (secondary, self.left_secondary(secondary));
-        Ok(self.change(node, old, &[(node, primary), (old, other), left]))
+        let secondary_load = self.as_secondary(old, self.left_primary(), node, false, force)?;
+        let vacated = (secondary, self.left_secondary(secondary));
+        Ok(self.change(node, old, &[(node, primary_load), (old, secondary_load), vacated]))
     }
 
     fn failover_and_replace(&self, secondary: NodeIdx, node: NodeIdx) -> Result<Change, FailMode> {
         let old = self.old.primary;
         let force = self.is_offline(old) || self.force;
         self.check_migration(old, secondary)?;
-        let left = self.left_secondary(secondary);
-        let primary = self.as_primary((secondary, left), Some(node), force)?;
-        let target = (node, *self.layout.load(node));
-        let other = self.as_secondary(target, secondary, (false, force))?;
-        let left = (old, self.left_primary());
-        Ok(self.change(secondary, node, &[(secondary, primary), (node, other), left]))
+        let vacated = self.left_secondary(secondary);
+        let primary_load = self.as_primary(secondary, vacated, Some(node), force)?;
+        let target_load = *self.layout.load(node);
+        let secondary_load = self.as_secondary(node, target_load, secondary, false, force)?;
+        let vacated = (old, self.left_primary());
+        Ok(self.change(
+            secondary,
+            node,
+            &[(secondary, primary_load), (node, secondary_load), vacated],
+        ))
     }
 
     fn replace_both(
         &self,
         secondary: NodeIdx,
         node: NodeIdx,
-        other: NodeIdx,
+        new_secondary: NodeIdx,
     ) -> Result<Change, FailMode> {
         let old = self.old.primary;
         let force = self.is_offline(old) || self.is_offline(secondary) || self.force;
         self.check_migration(old, node)?;
         // The new primary first serves as the secondary. After the failover, the old primary
         // serves as the secondary until the new secondary has a replica.
-        let target = (node, *self.layout.load(node));
-        self.as_secondary(target, old, (false, force))?;
-        let primary = self.as_primary(target, Some(other), force)?;
-        self.as_secondary((old, self.left_primary()), node, (self.is_offline(old), force))?;
-        let target = (other, *self.layout.load(other));
-        let copy = self.as_secondary(target, node, (false, force))?;
-        let left = [(old, self.left_primary()), (secondary, self.left_secondary(secondary))];
-        Ok(self.change(node, other, &[(node, primary), (other, copy), left[0], left[1]]))
+        let target_load = *self.layout.load(node);
+        self.as_secondary(node, target_load, old, false, force)?;
+        let primary_load = self.as_primary(node, target_load, Some(new_secondary), force)?;
+        self.as_secondary(old, self.left_primary(), node, self.is_offline(old), force)?;
+        let target_load = *self.layout.load(new_secondary);
+        let secondary_load = self.as_secondary(new_secondary, target_load, node, false, force)?;
+        let vacated = [(old, self.left_primary()), (secondary, self.left_secondary(secondary))];
+        Ok(self.change(
+            node,
+            new_secondary,
+            &[(node, primary_load), (new_secondary, secondary_load), vacated[0], vacated[1]],
+        ))
     }
 }

@@ -20,7 +20,8 @@ impl Peers {
 
     /// The largest amount if `memory` were reserved for `node`.
     pub(crate) fn highest_with(&self, node: NodeIdx, memory: i64) -> i64 {
-        let others = self.0.iter().find(|(peer, _)| *peer != node).map_or(0, |(_, most)| *most);
+        let others =
+            self.0.iter().find(|(peer, _)| *peer != node).map_or(0, |(_, largest)| *largest);
         others.max(memory)
     }
 
@@ -32,8 +33,8 @@ impl Peers {
     /// Sets the memory reserved for one peer.
     pub(crate) fn set(&mut self, node: NodeIdx, memory: i64) {
         self.remove(node);
-        let at = self.0.iter().position(|(_, other)| *other <= memory).unwrap_or(self.0.len());
-        self.0.insert(at, (node, memory));
+        let index = self.0.iter().position(|(_, other)| *other <= memory).unwrap_or(self.0.len());
+        self.0.insert(index, (node, memory));
     }
 
     pub(crate) fn remove(&mut self, node: NodeIdx) {

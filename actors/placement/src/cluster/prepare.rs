@@ -53,33 +53,30 @@ impl Cluster {
     /// # Errors
     /// [`PrepareError::Instances`] or [`PrepareError::Nodes`] if a name in the options is unknown
     /// or ambiguous.
-    pub fn new(
-        mut description: Description,
-        preparation: &Preparation,
-    ) -> Result<Self, PrepareError> {
-        let mut tags = TagRules::new(&description.tags, &preparation.exclusion_tags);
+    pub fn new(mut description: Description, options: &Preparation) -> Result<Self, PrepareError> {
+        let mut tags = TagRules::new(&description.tags, &options.exclusion_tags);
         let mut demands: Vec<Demand> =
-            description.instances.iter().map(|i| Demand::new(i, &mut tags)).collect();
-        choose_movable(&description, preparation, &mut demands)?;
+            description.instances.iter().map(|instance| Demand::new(instance, &mut tags)).collect();
+        choose_movable(&description, options, &mut demands)?;
         for (instance, demand) in description.instances.iter().zip(&mut demands) {
-            if preparation.ignore_utilisation {
+            if options.ignore_utilisation {
                 demand.utilisation = [0.0; 4];
-            } else if let Some(&used) = preparation.utilisation.get(&instance.name) {
+            } else if let Some(&used) = options.utilisation.get(&instance.name) {
                 demand.utilisation = used;
             }
         }
-        switch_off(&mut description, &preparation.offline)?;
+        switch_off(&mut description, &options.offline)?;
         let mut capacities = Vec::with_capacity(description.nodes.len());
         for node in &mut description.nodes {
-            if node.is_kvm && preparation.kvm_node_memory_mib > 0 {
-                node.own_memory_mib = preparation.kvm_node_memory_mib;
+            if node.is_kvm && options.kvm_node_memory_mib > 0 {
+                node.own_memory_mib = options.kvm_node_memory_mib;
             }
             let mut policy = description.groups[node.group.at()].policy.clone();
-            policy.vcpu_ratio = preparation.vcpu_ratio.unwrap_or(policy.vcpu_ratio);
-            let reserve = preparation.disk_reserve_ratio;
+            policy.vcpu_ratio = options.vcpu_ratio.unwrap_or(policy.vcpu_ratio);
+            let reserve = options.disk_reserve_ratio;
             capacities.push(Capacity::new(node, &policy, &mut tags, reserve));
         }
-        let cpu_loads = share_cpu_loads(&description, &preparation.cpu_loads, &mut demands);
+        let cpu_loads = share_cpu_loads(&description, &options.cpu_loads, &mut demands);
         let n_special = demands.iter().filter(|demand| demand.is_special()).count();
         let mut cluster = Self { description, capacities, demands, cpu_loads, n_special, tags };
         cluster.explain_memory();
@@ -111,7 +108,9 @@ impl Cluster {
         const MEMORY_MIB: i64 = 512;
         const DISK_MIB: i64 = 1024;
         let mut used = vec![0; self.capacities.len()];
-        for instance in self.description.instances.iter().filter(|i| !i.is_forthcoming) {
+        for instance in
+            self.description.instances.iter().filter(|instance| !instance.is_forthcoming)
+        {
             for node in std::iter::once(instance.primary).chain(instance.secondary) {
                 used[node.at()] += instance.disk_mib;
             }
@@ -121,8 +120,8 @@ impl Cluster {
             .filter_map(|((node, capacity), used)| {
                 let memory = capacity.missing_memory_mib;
                 let disk = whole(node.total_disk_mib) - node.free_disk_mib - used;
-                let is_wrong = memory > MEMORY_MIB || disk > DISK_MIB;
-                is_wrong.then(|| {
+                let is_inconsistent = memory > MEMORY_MIB || disk > DISK_MIB;
+                is_inconsistent.then(|| {
                     let name = &node.name;
                     let disk_gib = disk.div_euclid(1024);
                     format!("node {name} is missing {memory} MB ram and {disk_gib} GB disk")
@@ -134,32 +133,32 @@ impl Cluster {
 
 fn choose_movable(
     description: &Description,
-    preparation: &Preparation,
+    options: &Preparation,
     demands: &mut [Demand],
 ) -> Result<(), PrepareError> {
     let names = || description.instances.iter().map(|instance| instance.name.as_str());
     let mut unknown = Vec::new();
-    let mut find = |typed: &Vec<String>| {
-        let mut found = vec![false; demands.len()];
-        for name in typed {
+    let mut find = |requested: &Vec<String>| {
+        let mut is_listed = vec![false; demands.len()];
+        for name in requested {
             match find_name(names(), name) {
-                Ok(at) => found[at] = true,
+                Ok(index) => is_listed[index] = true,
                 Err(NameError::Unknown(name) | NameError::Ambiguous(name)) => unknown.push(name),
             }
         }
-        found
+        is_listed
     };
-    let selected = find(&preparation.selected);
-    let excluded = find(&preparation.excluded);
+    let selected = find(&options.selected);
+    let excluded = find(&options.excluded);
     if !unknown.is_empty() {
         return Err(PrepareError::Instances(unknown));
     }
     let group = |node: crate::index::NodeIdx| description.node(node).group;
-    for (at, instance) in description.instances.iter().enumerate() {
+    for (index, instance) in description.instances.iter().enumerate() {
         let is_split =
             instance.secondary.is_some_and(|node| group(node) != group(instance.primary));
-        let is_chosen = preparation.selected.is_empty() || selected[at];
-        demands[at].is_movable &= is_chosen && !excluded[at] && !is_split;
+        let is_selected = options.selected.is_empty() || selected[index];
+        demands[index].is_movable &= is_selected && !excluded[index] && !is_split;
     }
     Ok(())
 }
@@ -168,7 +167,7 @@ fn switch_off(description: &mut Description, offline: &[String]) -> Result<(), P
     let mut unknown = Vec::new();
     for name in offline {
         match find_name(description.nodes.iter().map(|node| node.name.as_str()), name) {
-            Ok(at) => description.nodes[at].is_offline = true,
+            Ok(index) => description.nodes[index].is_offline = true,
             Err(NameError::Unknown(name) | NameError::Ambiguous(name)) => unknown.push(name),
         }
     }
@@ -194,10 +193,11 @@ fn share_cpu_loads(
             None
         }
         CpuLoads::Nodes(loads) => {
-            let mut n_vcpus: Vec<i64> = description.nodes.iter().map(|n| n.n_own_cpus).collect();
+            let mut n_vcpus: Vec<i64> =
+                description.nodes.iter().map(|node| node.n_own_cpus).collect();
             for (instance, demand) in instances().zip(&*demands) {
-                let is_there = !demand.is_forthcoming;
-                n_vcpus[instance.primary.at()] += if is_there { demand.n_vcpus } else { 0 };
+                let exists = !demand.is_forthcoming;
+                n_vcpus[instance.primary.at()] += if exists { demand.n_vcpus } else { 0 };
             }
             for (instance, demand) in instances().zip(demands) {
                 let node = instance.primary.at();

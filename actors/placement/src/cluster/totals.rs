@@ -138,16 +138,16 @@ impl Used {
         };
         let before = used(start);
         let after = used(end);
-        let all = Self {
+        let total = Self {
             n_vcpus: end.n_vcpus_policy,
             n_cpus: end.n_cpus,
             memory_mib: whole(end.memory_mib),
             disk_mib: whole(end.disk_mib),
             n_spindles: whole(end.n_spindles),
         };
-        let more = after.minus(&before);
-        let rest = all.minus(&after);
-        [before, more, rest]
+        let allocated = after.minus(&before);
+        let unusable = total.minus(&after);
+        [before, allocated, unusable]
     }
 
     fn minus(&self, other: &Self) -> Self {

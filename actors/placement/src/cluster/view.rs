@@ -55,8 +55,8 @@ impl Cluster {
     ) -> (Vec<NodeIdx>, Vec<InstanceIdx>) {
         let fails = |&node: &NodeIdx| !self.capacity(node).is_offline && layout.load(node).fails_n1;
         let nodes: Vec<NodeIdx> = nodes.iter().copied().filter(fails).collect();
-        let on = |&node: &NodeIdx| layout.primaries(node).chain(layout.secondaries(node));
-        let mut instances: Vec<InstanceIdx> = nodes.iter().flat_map(on).collect();
+        let instances_on = |&node: &NodeIdx| layout.primaries(node).chain(layout.secondaries(node));
+        let mut instances: Vec<InstanceIdx> = nodes.iter().flat_map(instances_on).collect();
         instances.sort_unstable();
         instances.dedup();
         (nodes, instances)
@@ -84,23 +84,26 @@ impl Cluster {
     /// Describes the cluster with the placements in `layout`. If `selected` is set, the result has
     /// only those nodes, their primary instances, and the secondary nodes of these instances.
     #[must_use]
-    pub fn describe(&self, layout: &Layout, wanted: Option<&[NodeIdx]>) -> Description {
+    pub fn describe(&self, layout: &Layout, selected: Option<&[NodeIdx]>) -> Description {
         let mut description = self.description.clone();
         for (node, load) in description.nodes.iter_mut().zip(&layout.loads) {
             node.free_disk_mib = load.real.free_disk_mib;
             node.n_free_spindles = load.real.n_free_spindles;
         }
-        for (instance, place) in description.instances.iter_mut().zip(&layout.places) {
-            instance.primary = place.primary;
-            instance.secondary = place.secondary;
+        for (instance, placement) in description.instances.iter_mut().zip(&layout.places) {
+            instance.primary = placement.primary;
+            instance.secondary = placement.secondary;
         }
-        let Some(wanted) = wanted else { return description };
+        let Some(selected) = selected else { return description };
         let mut is_kept = vec![false; description.nodes.len()];
-        wanted.iter().for_each(|node| is_kept[node.at()] = true);
-        let is_wanted = is_kept.clone();
-        description.instances.retain(|instance| is_wanted[instance.primary.at()]);
-        let copies = description.instances.iter().filter_map(|instance| instance.secondary);
-        copies.for_each(|node| is_kept[node.at()] = true);
+        for node in selected {
+            is_kept[node.at()] = true;
+        }
+        let is_selected = is_kept.clone();
+        description.instances.retain(|instance| is_selected[instance.primary.at()]);
+        for node in description.instances.iter().filter_map(|instance| instance.secondary) {
+            is_kept[node.at()] = true;
+        }
         // Renumber the nodes that remain.
         let mut n_before = 0;
         let position = |kept: &bool| {

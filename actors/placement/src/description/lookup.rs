@@ -18,17 +18,19 @@ pub enum NameError {
 /// [`NameError::Unknown`] if no name matches, [`NameError::Ambiguous`] if several do.
 pub fn find_name<'a>(
     names: impl Iterator<Item = &'a str> + Clone,
-    typed: &str,
+    query: &str,
 ) -> Result<usize, NameError> {
-    if let Some(at) = names.clone().position(|name| name == typed) {
-        return Ok(at);
+    if let Some(index) = names.clone().position(|name| name == query) {
+        return Ok(index);
     }
-    let goes_on = |name: &str| name.strip_prefix(typed).is_some_and(|rest| rest.starts_with('.'));
-    let mut found = names.enumerate().filter(|(_, name)| goes_on(name)).map(|(at, _)| at);
-    match (found.next(), found.next()) {
-        (Some(at), None) => Ok(at),
-        (None, _) => Err(NameError::Unknown(typed.to_owned())),
-        (Some(_), Some(_)) => Err(NameError::Ambiguous(typed.to_owned())),
+    let is_abbreviated =
+        |name: &str| name.strip_prefix(query).is_some_and(|rest| rest.starts_with('.'));
+    let mut matches =
+        names.enumerate().filter(|(_, name)| is_abbreviated(name)).map(|(index, _)| index);
+    match (matches.next(), matches.next()) {
+        (Some(index), None) => Ok(index),
+        (None, _) => Err(NameError::Unknown(query.to_owned())),
+        (Some(_), Some(_)) => Err(NameError::Ambiguous(query.to_owned())),
     }
 }
 
@@ -54,9 +56,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_end_at_a_dot() {
+    fn a_name_may_be_abbreviated_at_a_dot() {
         let names = ["web", "db.example.com", "db.example.org", "mail.example.com"];
-        let find = |typed| find_name(names.into_iter(), typed);
+        let find = |query| find_name(names.into_iter(), query);
         assert_eq!(find("web"), Ok(0));
         assert_eq!(find("mail"), Ok(3));
         assert_eq!(find("mail.example"), Ok(3));
@@ -65,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_have_in_common_begins_with_a_dot() {
+    fn the_common_suffix_starts_with_a_dot() {
         let common = |names: &[&'static str]| common_suffix(names.iter().copied());
         assert_eq!(common(&[]), "");
         assert_eq!(common(&["a.example.com", "b.example.com"]), ".example.com");

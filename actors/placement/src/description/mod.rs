@@ -37,9 +37,9 @@ impl Description {
     /// Finds the group with this name or UUID. Returns `None` unless exactly one matches.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupIdx> {
-        let is = |group: &Group| group.name == name || group.uuid == name;
-        let mut found = (0..self.groups.len()).filter(|&at| is(&self.groups[at]));
-        found.next().filter(|_| found.next().is_none()).map(GroupIdx::of)
+        let is_match = |group: &Group| group.name == name || group.uuid == name;
+        let mut matches = (0..self.groups.len()).filter(|&index| is_match(&self.groups[index]));
+        matches.next().filter(|_| matches.next().is_none()).map(GroupIdx::of)
     }
 
     /// Adjusts each node so that its memory and disk space add up. Use this if the description is

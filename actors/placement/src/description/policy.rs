@@ -128,33 +128,34 @@ impl Policy {
 
 impl Bounds {
     fn check(&self, instance: &Instance, exclusive_storage: bool) -> Result<(), FailMode> {
-        beyond(instance, exclusive_storage, |value, wanted: fn(&Spec) -> i64| {
-            value < wanted(&self.min)
+        beyond(instance, exclusive_storage, |value, field: fn(&Spec) -> i64| {
+            value < field(&self.min)
         })?;
-        beyond(instance, exclusive_storage, |value, wanted| value > wanted(&self.max))
+        beyond(instance, exclusive_storage, |value, field| value > field(&self.max))
     }
 }
 
 fn beyond(
     instance: &Instance,
     exclusive_storage: bool,
-    is_beyond: impl Fn(i64, fn(&Spec) -> i64) -> bool,
+    is_out_of_range: impl Fn(i64, fn(&Spec) -> i64) -> bool,
 ) -> Result<(), FailMode> {
-    if is_beyond(instance.memory_mib, |spec| spec.memory_mib) {
+    if is_out_of_range(instance.memory_mib, |spec| spec.memory_mib) {
         return Err(FailMode::Mem);
     }
-    if instance.disks.iter().any(|disk| is_beyond(disk.size_mib, |spec| spec.disk_mib)) {
+    if instance.disks.iter().any(|disk| is_out_of_range(disk.size_mib, |spec| spec.disk_mib)) {
         return Err(FailMode::Disk);
     }
-    if is_beyond(instance.n_vcpus, |spec| spec.n_cpus) {
+    if is_out_of_range(instance.n_vcpus, |spec| spec.n_cpus) {
         return Err(FailMode::Cpu);
     }
     let spindles = if exclusive_storage { instance.spindles() } else { Some(instance.spindle_use) };
-    if spindles.is_none_or(|spindles| is_beyond(spindles, |spec| spec.spindle_use)) {
+    if spindles.is_none_or(|spindles| is_out_of_range(spindles, |spec| spec.spindle_use)) {
         return Err(FailMode::Spindles);
     }
     let n_disks = i64::try_from(instance.disks.len()).unwrap_or(i64::MAX);
-    if instance.template != DiskTemplate::Diskless && is_beyond(n_disks, |spec| spec.n_disks) {
+    if instance.template != DiskTemplate::Diskless && is_out_of_range(n_disks, |spec| spec.n_disks)
+    {
         return Err(FailMode::DiskCount);
     }
     Ok(())

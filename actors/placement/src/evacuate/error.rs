@@ -17,10 +17,10 @@ pub enum EvacuateError {
     #[error("{0}")]
     Failover(FailMode),
     /// No node can take the instance.
-    #[error("Can't find any good node: {}", describe_refusals(refusals))]
+    #[error("Can't find any good node: {}", describe_failures(failures))]
     NoNode {
         /// The name of each node that was tried, and why it failed.
-        refusals: Vec<(String, FailMode)>,
+        failures: Vec<(String, FailMode)>,
     },
     /// No pair of nodes can take the instance.
     #[error("Can't find any good nodes for relocation: {}", describe_last(last.as_ref()))]
@@ -46,9 +46,9 @@ pub struct FailedMove {
     pub reason: FailMode,
 }
 
-fn describe_refusals(refusals: &[(String, FailMode)]) -> String {
+fn describe_failures(failures: &[(String, FailMode)]) -> String {
     let mut text = String::new();
-    for (node, reason) in refusals {
+    for (node, reason) in failures {
         text.push_str(&format!(" Node {node} failed: {reason};"));
     }
     text

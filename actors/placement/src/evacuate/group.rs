@@ -18,20 +18,23 @@ pub fn change_group(
     let group_of = |cluster: &Cluster, instance: InstanceIdx| {
         cluster.capacity(cluster.description.instance(instance).primary).group
     };
-    let left: Vec<GroupIdx> = instances.iter().map(|&i| group_of(cluster, i)).collect();
-    let all: Vec<GroupIdx> = (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
-    let named = if groups.is_empty() { &all } else { groups };
-    let wanted: Vec<GroupIdx> = named.iter().copied().filter(|g| !left.contains(g)).collect();
+    let source_groups: Vec<GroupIdx> =
+        instances.iter().map(|&instance| group_of(cluster, instance)).collect();
+    let all_groups: Vec<GroupIdx> =
+        (0..cluster.description.groups.len()).map(GroupIdx::of).collect();
+    let requested = if groups.is_empty() { &all_groups } else { groups };
+    let target_groups: Vec<GroupIdx> =
+        requested.iter().copied().filter(|group| !source_groups.contains(group)).collect();
     let mut evacuation = Evacuation::default();
     for &instance in instances {
         // Choose the group as if the instance were new.
         let copy = cluster.description.instance(instance).clone();
         let n_nodes = copy.template.n_nodes();
         let probe = cluster.add_instance(copy);
-        let wish = Wanted { instance: probe, n_nodes, group: None };
-        let found = wish.find_group(cluster, layout, options, Some(&wanted));
+        let request = Wanted { instance: probe, n_nodes, group: None };
+        let result = request.find_group(cluster, layout, options, Some(&target_groups));
         cluster.remove_last_instance();
-        let moves = found.map_err(EvacuateError::NoGroup).and_then(|(group, ..)| {
+        let moves = result.map_err(EvacuateError::NoGroup).and_then(|(group, ..)| {
             let members = cluster.nodes_of(group);
             let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
             let targets: Vec<NodeIdx> = members.iter().copied().filter(is_online).collect();

@@ -17,37 +17,37 @@ pub(crate) fn relocate(
     instance: InstanceIdx,
     members: &[NodeIdx],
     targets: &[NodeIdx],
-    how: fn(NodeIdx) -> Move,
+    make_move: fn(NodeIdx) -> Move,
     force: bool,
 ) -> Result<(Move, Change), EvacuateError> {
     let mut balance = Balance::new(cluster, layout, members);
     let moments = Moments::of(&balance);
-    let outlook = Outlook::new(&balance, &moments);
+    let estimator = Outlook::new(&balance, &moments);
     let mut finalists = Finalists::new(f64::INFINITY);
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for &node in targets {
-        match layout.attempt(cluster, instance, how(node), force) {
+        match layout.attempt(cluster, instance, make_move(node), force) {
             Ok(change) => {
-                let score = outlook.score_after(cluster, layout, &change);
-                finalists.offer(score, || (how(node), change));
+                let score = estimator.score_after(cluster, layout, &change);
+                finalists.offer(score, || (make_move(node), change));
             }
-            Err(reason) => refused.push((node, reason)),
+            Err(reason) => rejected.push((node, reason)),
         }
     }
     let mut best: Option<(f64, Move, Change)> = None;
-    for (how, change) in finalists.into_candidates() {
+    for (action, change) in finalists.into_candidates() {
         let score = balance.score_after(cluster, layout, &change);
         if best.as_ref().is_none_or(|(lowest, ..)| score <= *lowest) {
-            best = Some((score, how, change));
+            best = Some((score, action, change));
         }
     }
-    best.map(|(_, how, change)| (how, change)).ok_or_else(|| no_node(cluster, &refused))
+    best.map(|(_, action, change)| (action, change)).ok_or_else(|| no_node(cluster, &rejected))
 }
 
-fn no_node(cluster: &Cluster, refused: &[(NodeIdx, FailMode)]) -> EvacuateError {
+fn no_node(cluster: &Cluster, rejected: &[(NodeIdx, FailMode)]) -> EvacuateError {
     let name = |node: NodeIdx| cluster.description.node(node).name.clone();
-    let refusals = refused.iter().map(|&(node, reason)| (name(node), reason)).collect();
-    EvacuateError::NoNode { refusals }
+    let failures = rejected.iter().map(|&(node, reason)| (name(node), reason)).collect();
+    EvacuateError::NoNode { failures }
 }
 
 /// Finds the moves that take an instance off the nodes that `mode` selects. With
@@ -62,21 +62,22 @@ pub(super) fn leave(
     force: bool,
 ) -> Result<Moves, EvacuateError> {
     let template = cluster.description.instance(instance).template;
-    let one = |how| {
-        relocate(cluster, layout, instance, members, targets, how, force).map(|found| vec![found])
+    let single_move = |make_move| {
+        relocate(cluster, layout, instance, members, targets, make_move, force)
+            .map(|best| vec![best])
     };
     match (template.mirroring(), mode) {
         (Mirroring::None, _) => Err(EvacuateError::NotMirrored(template)),
         (Mirroring::External, EvacuateMode::Secondary) => Err(EvacuateError::NoSecondary(template)),
-        (Mirroring::External, _) => one(Move::FailoverToAny),
+        (Mirroring::External, _) => single_move(Move::FailoverToAny),
         (Mirroring::Internal, EvacuateMode::Primary) => {
             let change = layout.attempt(cluster, instance, Move::Failover, force);
             change.map(|change| vec![(Move::Failover, change)]).map_err(EvacuateError::Failover)
         }
-        (Mirroring::Internal, EvacuateMode::Secondary) => one(Move::ReplaceSecondary),
+        (Mirroring::Internal, EvacuateMode::Secondary) => single_move(Move::ReplaceSecondary),
         (Mirroring::Internal, EvacuateMode::All) => {
-            let both = Both { cluster, instance, force };
-            both.leave(layout, members, targets)
+            let relocation = Both { cluster, instance, force };
+            relocation.leave(layout, members, targets)
         }
     }
 }
@@ -91,27 +92,29 @@ struct Both<'a> {
 impl Both<'_> {
     fn next(
         &self,
-        (layout, moves): &mut (Layout, Moves),
-        how: Move,
+        layout: &mut Layout,
+        moves: &mut Moves,
+        action: Move,
         attempt: &'static str,
     ) -> Result<(), FailedMove> {
-        let change = layout.attempt(self.cluster, self.instance, how, self.force);
+        let change = layout.attempt(self.cluster, self.instance, action, self.force);
         let change = change.map_err(|reason| FailedMove { attempt, reason })?;
         layout.make(self.cluster, &change);
-        moves.push((how, change));
+        moves.push((action, change));
         Ok(())
     }
 
     /// Makes `node` the primary node. These moves are the same for every new secondary.
     fn to_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), FailedMove> {
-        let mut state = (layout.clone(), Moves::new());
+        let mut layout = layout.clone();
+        let mut moves = Moves::new();
         if self.cluster.capacity(layout.place(self.instance).primary).is_offline {
-            self.next(&mut state, Move::Failover, "Failing over to the secondary")?;
+            self.next(&mut layout, &mut moves, Move::Failover, "Failing over to the secondary")?;
         }
-        let copy = Move::ReplaceSecondary(node);
-        self.next(&mut state, copy, "Changing secondary to new primary")?;
-        self.next(&mut state, Move::Failover, "Failing over to new primary")?;
-        Ok(state)
+        let replace = Move::ReplaceSecondary(node);
+        self.next(&mut layout, &mut moves, replace, "Changing secondary to new primary")?;
+        self.next(&mut layout, &mut moves, Move::Failover, "Failing over to new primary")?;
+        Ok((layout, moves))
     }
 
     fn leave(
@@ -137,12 +140,12 @@ impl Both<'_> {
             };
             let balance = Balance::new(cluster, &layout, members);
             let moments = Moments::of(&balance);
-            let outlook = Outlook::new(&balance, &moments);
+            let estimator = Outlook::new(&balance, &moments);
             for secondary in others {
-                let how = Move::ReplaceSecondary(secondary);
-                match layout.attempt(cluster, instance, how, force) {
+                let action = Move::ReplaceSecondary(secondary);
+                match layout.attempt(cluster, instance, action, force) {
                     Ok(change) => {
-                        let score = outlook.score_after(cluster, &layout, &change);
+                        let score = estimator.score_after(cluster, &layout, &change);
                         finalists.offer(score, || (primary, secondary));
                     }
                     Err(reason) => {
@@ -154,12 +157,12 @@ impl Both<'_> {
         }
         let mut best: Option<(f64, Moves)> = None;
         for (primary, secondary) in finalists.into_candidates() {
-            let mut state = self.to_primary(layout, primary)?;
-            let how = Move::ReplaceSecondary(secondary);
-            self.next(&mut state, how, "Changing secondary to final secondary")?;
-            let score = Balance::new(cluster, &state.0, members).score();
+            let (mut layout, mut moves) = self.to_primary(layout, primary)?;
+            let action = Move::ReplaceSecondary(secondary);
+            self.next(&mut layout, &mut moves, action, "Changing secondary to final secondary")?;
+            let score = Balance::new(cluster, &layout, members).score();
             if best.as_ref().is_none_or(|(lowest, _)| score <= *lowest) {
-                best = Some((score, state.1));
+                best = Some((score, moves));
             }
         }
         let best = best.map(|(_, moves)| moves);

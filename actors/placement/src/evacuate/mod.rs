@@ -70,15 +70,15 @@ impl Evacuation {
     ) {
         let moves = match result {
             Ok(moves) => moves,
-            Err(why) => return self.failed.push((instance, why)),
+            Err(error) => return self.failed.push((instance, error)),
         };
         for (_, change) in &moves {
             layout.make(cluster, change);
         }
-        let place = layout.place(instance);
+        let placement = layout.place(instance);
         let n_nodes = if cluster.demand(instance).has_secondary { 2 } else { 1 };
-        let nodes = place.nodes().take(n_nodes).collect();
-        self.moved.push((instance, cluster.capacity(place.primary).group, nodes));
-        self.jobs.push((instance, moves.into_iter().map(|(how, _)| how).collect()));
+        let nodes = placement.nodes().take(n_nodes).collect();
+        self.moved.push((instance, cluster.capacity(placement.primary).group, nodes));
+        self.jobs.push((instance, moves.into_iter().map(|(action, _)| action).collect()));
     }
 }

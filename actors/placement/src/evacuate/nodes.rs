@@ -14,22 +14,24 @@ pub fn evacuate(
     mode: EvacuateMode,
     force: bool,
 ) -> Evacuation {
-    let mut is_left = vec![false; layout.loads.len()];
+    let mut is_excluded = vec![false; layout.loads.len()];
     for node in cluster.nodes() {
-        is_left[node.at()] = cluster.capacity(node).is_offline;
+        is_excluded[node.at()] = cluster.capacity(node).is_offline;
     }
     for &instance in instances {
-        let place = layout.place(instance);
-        let copy = place.secondary.filter(|_| cluster.demand(instance).has_secondary);
-        let runs = (mode != EvacuateMode::Secondary).then_some(place.primary);
-        let copy = copy.filter(|_| mode != EvacuateMode::Primary);
-        runs.into_iter().chain(copy).for_each(|node| is_left[node.at()] = true);
+        let placement = layout.place(instance);
+        let secondary = placement.secondary.filter(|_| cluster.demand(instance).has_secondary);
+        let primary = (mode != EvacuateMode::Secondary).then_some(placement.primary);
+        let secondary = secondary.filter(|_| mode != EvacuateMode::Primary);
+        for node in primary.into_iter().chain(secondary) {
+            is_excluded[node.at()] = true;
+        }
     }
     let mut evacuation = Evacuation::default();
     for &instance in instances {
         let primary = cluster.description.instance(instance).primary;
         let members = cluster.nodes_of(cluster.capacity(primary).group);
-        let is_target = |node: &NodeIdx| !is_left[node.at()] && *node != primary;
+        let is_target = |node: &NodeIdx| !is_excluded[node.at()] && *node != primary;
         let targets: Vec<NodeIdx> = members.iter().copied().filter(is_target).collect();
         let moves = leave(cluster, layout, instance, mode, &members, &targets, force);
         evacuation.note(cluster, layout, instance, moves);

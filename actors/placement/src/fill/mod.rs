@@ -100,11 +100,11 @@ impl<'a> Filler<'a> {
     /// Makes the cluster's new instances match those in `filled`.
     fn know(&mut self, filled: &Filled) {
         let n = self.n_before + filled.placed.len();
-        let is_known = |at: usize| {
-            let known = self.cluster.description.instances.get(self.n_before + at);
-            known.is_some_and(|known| *known == filled.placed[at])
+        let is_known = |index: usize| {
+            let known = self.cluster.description.instances.get(self.n_before + index);
+            known.is_some_and(|known| *known == filled.placed[index])
         };
-        let n_known = (0..filled.placed.len()).take_while(|&at| is_known(at)).count();
+        let n_known = (0..filled.placed.len()).take_while(|&index| is_known(index)).count();
         while self.cluster.instances().len() > self.n_before + n_known {
             self.cluster.remove_last_instance();
         }
@@ -145,16 +145,16 @@ impl<'a> Filler<'a> {
         loop {
             let attempts = self.attempt(&filled, instance, capacity_checks);
             filled.failures = attempts.failures;
-            let found = attempts.best.filter(|_| n_left != Some(0));
-            let Some(found) = found else {
+            let solution = attempts.best.filter(|_| n_left != Some(0));
+            let Some(solution) = solution else {
                 self.cluster.remove_last_instance();
                 return filled;
             };
-            filled.layout.make(self.cluster, &found.change);
+            filled.layout.make(self.cluster, &solution.change);
             let last = self.cluster.description.instances.len() - 1;
             let placed = &mut self.cluster.description.instances[last];
-            placed.primary = found.change.place.primary;
-            placed.secondary = found.change.place.secondary;
+            placed.primary = solution.change.place.primary;
+            placed.secondary = solution.change.place.secondary;
             filled.placed.push(placed.clone());
             n_left = n_left.map(|n| n - 1);
         }
@@ -175,9 +175,9 @@ impl<'a> Filler<'a> {
         if !self.options.capacity_checks {
             return self.fill_singly(filled, instance, n_max, false);
         }
-        for step in [self.guess(&filled.layout, instance), STEP_MIN / 2] {
+        for batch_size in [self.guess(&filled.layout, instance), STEP_MIN / 2] {
             loop {
-                let n = n_max.map_or(step, |n| n.min(step));
+                let n = n_max.map_or(batch_size, |n| n.min(batch_size));
                 let next = self.fill_singly(filled.clone(), instance, Some(n), false);
                 let cluster = &*self.cluster;
                 let scope = self.scope.as_slice();
@@ -187,7 +187,7 @@ impl<'a> Filler<'a> {
                 }
                 let n_new = next.placed.len() - filled.placed.len();
                 filled = next;
-                n_max = n_max.map(|n_max| n_max.saturating_sub(step));
+                n_max = n_max.map(|n_max| n_max.saturating_sub(batch_size));
                 if n_new == 0 || n_max == Some(0) {
                     return filled;
                 }

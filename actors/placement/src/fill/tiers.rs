@@ -55,14 +55,14 @@ pub fn fill_in_tiers(
     n_max: Option<usize>,
 ) -> Filled {
     let mut best = filled;
-    let mut wanted = Some(instance.clone());
-    while let Some(instance) = wanted {
+    let mut next_size = Some(instance.clone());
+    while let Some(instance) = next_size {
         let n_left = n_max.map(|n_max| n_max.saturating_sub(best.placed.len()));
         best = filler.fill(best, &instance, n_left);
         if n_max.is_some_and(|n_max| n_max <= best.placed.len()) {
             break;
         }
-        wanted = Sizes::new(filler, &best).next(&instance, best.failures);
+        next_size = Sizes::new(filler, &best).next(&instance, best.failures);
     }
     best
 }
@@ -161,25 +161,25 @@ impl<'a, 'b> Sizes<'a, 'b> {
         lacking: FailMode,
         is_same: impl Fn(&FailCounts) -> bool,
     ) -> i64 {
-        let Some(judged) = self.judged(instance, lacking) else { return 0 };
-        let mut is_in_vain = |n_steps: i64| {
+        let Some(class) = self.judged(instance, lacking) else { return 0 };
+        let mut is_skippable = |n_steps: i64| {
             let Some(smaller) = shrink(instance, lacking, n_steps) else { return false };
             let (fits, failures) = self.try_size(&smaller, false);
-            !fits && is_same(&failures) && self.judged(&smaller, lacking) == Some(judged)
+            !fits && is_same(&failures) && self.judged(&smaller, lacking) == Some(class)
         };
-        if !is_in_vain(0) {
+        if !is_skippable(0) {
             return 0;
         }
         let mut n_steps = 0;
-        let mut more = 1;
-        while is_in_vain(n_steps + more) {
-            n_steps += more;
-            more *= 2;
+        let mut stride = 1;
+        while is_skippable(n_steps + stride) {
+            n_steps += stride;
+            stride *= 2;
         }
-        while more > 1 {
-            more /= 2;
-            if is_in_vain(n_steps + more) {
-                n_steps += more;
+        while stride > 1 {
+            stride /= 2;
+            if is_skippable(n_steps + stride) {
+                n_steps += stride;
             }
         }
         n_steps
@@ -188,7 +188,7 @@ impl<'a, 'b> Sizes<'a, 'b> {
     /// Counts the policy limits below the instance's amount of the `lacking` resource. The policies
     /// treat amounts with the same count alike. Spindles are too few to be worth skipping.
     fn judged(&self, instance: &Instance, lacking: FailMode) -> Option<usize> {
-        let (values, of): (Vec<i64>, fn(&Spec) -> i64) = match lacking {
+        let (values, field): (Vec<i64>, fn(&Spec) -> i64) = match lacking {
             FailMode::Mem => (vec![instance.memory_mib], |spec| spec.memory_mib),
             FailMode::Disk => {
                 (instance.disks.iter().map(|disk| disk.size_mib).collect(), |spec| spec.disk_mib)
@@ -198,11 +198,12 @@ impl<'a, 'b> Sizes<'a, 'b> {
         };
         let groups = self.filler.cluster.description.groups.iter();
         let bounds = groups.flat_map(|group| &group.policy.bounds);
-        let below = |value: i64, Bounds { min, max }: &Bounds| {
-            usize::from(value >= of(min)) + usize::from(value > of(max))
+        let n_limits_below = |value: i64, Bounds { min, max }: &Bounds| {
+            usize::from(value >= field(min)) + usize::from(value > field(max))
         };
-        let each = bounds.flat_map(|bounds| values.iter().map(move |value| below(*value, bounds)));
-        Some(each.sum())
+        let counts = bounds
+            .flat_map(|bounds| values.iter().map(move |value| n_limits_below(*value, bounds)));
+        Some(counts.sum())
     }
 
     /// Tries a size as [`Filler::fill`] would, which checks N+1 only if the instance fits.

@@ -17,16 +17,16 @@ pub(crate) struct Object<'a> {
 }
 
 impl<'a> Object<'a> {
-    pub(crate) fn new(what: &'a str, value: &'a Json) -> Result<Self, JsonError> {
+    pub(crate) fn new(context: &'a str, value: &'a Json) -> Result<Self, JsonError> {
         match value {
-            Json::Object(fields) => Ok(Self { what, fields }),
-            _ => Err(JsonError(format!("{what}: Unable to read JSObject"))),
+            Json::Object(fields) => Ok(Self { what: context, fields }),
+            _ => Err(JsonError(format!("{context}: Unable to read JSObject"))),
         }
     }
 
     /// Replaces the context for error messages.
-    pub(crate) fn called(self, what: &'a str) -> Self {
-        Self { what, ..self }
+    pub(crate) fn called(self, context: &'a str) -> Self {
+        Self { what: context, ..self }
     }
 
     pub(crate) fn wrong(&self, key: &str, problem: &str) -> JsonError {
@@ -78,9 +78,10 @@ impl<'a> Object<'a> {
             Json::Fraction(number) => *number,
             _ => return Err(self.wrong(key, "Unable to read Double")),
         };
-        match (number.is_finite(), number.abs() <= fraction(SIZE_MAX)) {
-            (true, true) => Ok(number),
-            _ => Err(self.wrong(key, "the number is too large")),
+        if number.is_finite() && number.abs() <= fraction(SIZE_MAX) {
+            Ok(number)
+        } else {
+            Err(self.wrong(key, "the number is too large"))
         }
     }
 
@@ -142,9 +143,9 @@ impl<'a> Object<'a> {
     pub(crate) fn word<T>(
         &self,
         key: &str,
-        of_name: impl Fn(&str) -> Option<T>,
+        parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, JsonError> {
         let word = self.text(key)?;
-        of_name(word).ok_or_else(|| self.wrong(key, &format!("unknown value '{word}'")))
+        parse(word).ok_or_else(|| self.wrong(key, &format!("unknown value '{word}'")))
     }
 }

@@ -19,8 +19,8 @@ const MIGRATION_WEIGHT: f64 = 2.0;
 impl Cost {
     /// The cost of one move.
     #[must_use]
-    pub fn of(demand: &Demand, how: Move) -> Self {
-        let (n_copies, n_migrations) = match how {
+    pub fn of(demand: &Demand, action: Move) -> Self {
+        let (n_copies, n_migrations) = match action {
             Move::Failover | Move::FailoverToAny(_) => (0, 1),
             Move::ReplaceSecondary(_) => (1, 0),
             Move::ReplaceAndFailover(_) | Move::FailoverAndReplace(_) => (1, 1),
@@ -51,18 +51,24 @@ impl Cost {
 
 /// The single move that leads from one placement to another, or `None` if they are equal.
 pub(super) fn move_between(from: Place, to: Place) -> Option<Move> {
-    let (Some(old), Some(new)) = (from.secondary, to.secondary) else {
+    let (Some(old_secondary), Some(new_secondary)) = (from.secondary, to.secondary) else {
         return (from.primary != to.primary).then_some(Move::FailoverToAny(to.primary));
     };
-    let left = from.primary;
-    let taken = to.primary;
-    match () {
-        () if from == to => None,
-        () if taken == old && new == left => Some(Move::Failover),
-        () if taken == left => Some(Move::ReplaceSecondary(new)),
-        () if new == left => Some(Move::ReplaceAndFailover(taken)),
-        () if new == old => Some(Move::ReplacePrimary(taken)),
-        () if taken == old => Some(Move::FailoverAndReplace(new)),
-        () => Some(Move::ReplaceBoth(taken, new)),
+    if from == to {
+        return None;
     }
+    let action = if to.primary == old_secondary && new_secondary == from.primary {
+        Move::Failover
+    } else if to.primary == from.primary {
+        Move::ReplaceSecondary(new_secondary)
+    } else if new_secondary == from.primary {
+        Move::ReplaceAndFailover(to.primary)
+    } else if new_secondary == old_secondary {
+        Move::ReplacePrimary(to.primary)
+    } else if to.primary == old_secondary {
+        Move::FailoverAndReplace(new_secondary)
+    } else {
+        Move::ReplaceBoth(to.primary, new_secondary)
+    };
+    Some(action)
 }

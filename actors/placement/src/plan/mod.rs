@@ -82,24 +82,26 @@ pub fn plan(
     layout: &Layout,
     nodes: &[NodeIdx],
     options: &PlanOptions,
-    watcher: &dyn Watcher,
+    observer: &dyn Watcher,
 ) -> Plan {
-    let mut is_here = vec![false; layout.loads.len()];
-    nodes.iter().for_each(|node| is_here[node.at()] = true);
+    let mut is_in_scope = vec![false; layout.loads.len()];
+    for node in nodes {
+        is_in_scope[node.at()] = true;
+    }
     let may_move = |&instance: &InstanceIdx| {
-        cluster.demand(instance).is_movable && is_here[layout.place(instance).primary.at()]
+        cluster.demand(instance).is_movable && is_in_scope[layout.place(instance).primary.at()]
     };
     let movable: Vec<InstanceIdx> = cluster.instances().filter(may_move).collect();
     let start = State::new(cluster, layout, nodes);
     let is_quick = movable.len().pow(2) * nodes.len() <= STEEPEST_MAX;
     let steepest = (is_quick && options.cost_weight.is_none()).then(|| {
         let mut steepest = Steepest::new(cluster, layout.clone(), nodes, &options.balance);
-        let next = || if watcher.should_stop() { None } else { steepest.step() };
+        let next = || if observer.should_stop() { None } else { steepest.step() };
         let steps: Vec<Step> = std::iter::from_fn(next).collect();
         let cost_gib = Cost::of_all(cluster, &steps).weight_gib();
         State { steps, cost_gib, ..State::new(cluster, &steepest.layout, nodes) }
     });
-    let rounds = Rounds::new(&start, steepest, nodes, &movable, options);
-    let State { steps, layout, .. } = rounds.run(watcher);
+    let search = Rounds::new(&start, steepest, nodes, &movable, options);
+    let State { steps, layout, .. } = search.run(observer);
     Plan { steps, layout }
 }

@@ -42,58 +42,62 @@ impl Peeler<'_> {
     /// Returns the gain per cost of an instance's move, and the change that undoes the move.
     fn without(&self, instance: InstanceIdx) -> (Worth, Change) {
         let State { cluster, layout, running, .. } = &self.state;
-        let home = self.start.place(instance);
-        let place = layout.place(instance);
-        let back = layout.displaced(cluster, instance, home);
-        let outlook = running.outlook();
-        let gain = outlook.score_after(cluster, layout, &back) - outlook.present();
-        let cost = move_between(home, place).map(|how| Cost::of(cluster.demand(instance), how));
-        (Worth(gain / (cost.unwrap_or_default().weight_gib() + 1.0)), back)
+        let origin = self.start.place(instance);
+        let placement = layout.place(instance);
+        let undo = layout.displaced(cluster, instance, origin);
+        let estimator = running.outlook();
+        let gain = estimator.score_after(cluster, layout, &undo) - estimator.present();
+        let cost = move_between(origin, placement)
+            .map(|action| Cost::of(cluster.demand(instance), action));
+        (Worth(gain / (cost.unwrap_or_default().weight_gib() + 1.0)), undo)
     }
 
     /// Undoes a move if it is feasible as the last of the remaining moves.
-    fn peel(&mut self, instance: InstanceIdx, back: &Change) -> bool {
+    fn peel(&mut self, instance: InstanceIdx, undo: &Change) -> bool {
         let cluster = self.state.cluster;
-        let place = self.state.layout.place(instance);
-        self.state.make(back);
+        let placement = self.state.layout.place(instance);
+        self.state.make(undo);
         let layout = &self.state.layout;
-        let home = layout.place(instance);
+        let origin = layout.place(instance);
         let force = self.options.ignore_soft_errors;
-        let is_possible = move_between(home, place).is_some_and(|how| {
-            self.options.allows(cluster, home, how)
-                && layout.attempt(cluster, instance, how, force).is_ok()
+        let is_possible = move_between(origin, placement).is_some_and(|action| {
+            self.options.allows(cluster, origin, action)
+                && layout.attempt(cluster, instance, action, force).is_ok()
         });
         if !is_possible {
-            let again = layout.displaced(cluster, instance, place);
-            self.state.make(&again);
+            let redo = layout.displaced(cluster, instance, placement);
+            self.state.make(&redo);
         }
         is_possible
     }
 
     /// Returns the instances in reverse move order, or `None` if some move could not be undone.
     fn run(&mut self, moved: Vec<InstanceIdx>) -> Option<Vec<InstanceIdx>> {
-        let mut peeled = Vec::with_capacity(moved.len());
+        let mut undone = Vec::with_capacity(moved.len());
         let mut rest = moved;
         for _ in 0..ROUNDS_MAX {
-            let n_before = peeled.len();
+            let n_before = undone.len();
             let mut heap: BinaryHeap<Reverse<(Worth, InstanceIdx)>> = rest
                 .drain(..)
                 .map(|instance| Reverse((self.without(instance).0, instance)))
                 .collect();
             // The gain of a move depends on the other moves, so recompute it when it is popped.
             while let Some(Reverse((_, instance))) = heap.pop() {
-                let (worth, back) = self.without(instance);
-                let is_next = heap.peek().is_none_or(|Reverse((next, _))| worth <= *next);
-                match worth.0 >= GAIN_MIN {
-                    true if !is_next => heap.push(Reverse((worth, instance))),
-                    true if self.peel(instance, &back) => peeled.push(instance),
-                    _ => rest.push(instance),
+                let (gain_per_cost, undo) = self.without(instance);
+                let is_next = heap.peek().is_none_or(|Reverse((next, _))| gain_per_cost <= *next);
+                let has_gain = gain_per_cost.0 >= GAIN_MIN;
+                if has_gain && !is_next {
+                    heap.push(Reverse((gain_per_cost, instance)));
+                } else if has_gain && self.peel(instance, &undo) {
+                    undone.push(instance);
+                } else {
+                    rest.push(instance);
                 }
             }
             if rest.is_empty() {
-                return Some(peeled);
+                return Some(undone);
             }
-            if peeled.len() == n_before {
+            if undone.len() == n_before {
                 break;
             }
         }
@@ -113,10 +117,10 @@ pub(super) fn ordered<'a>(
     moved.dedup();
     moved.retain(|&instance| start.layout.place(instance) != goal.layout.place(instance));
     let n_moved = moved.len();
-    let mut peeler = Peeler { start: &start.layout, state: goal.clone(), options };
-    let peeled = peeler.run(moved)?;
+    let mut reorderer = Peeler { start: &start.layout, state: goal.clone(), options };
+    let undone = reorderer.run(moved)?;
     let mut state = start.clone();
-    for instance in peeled.into_iter().rev() {
+    for instance in undone.into_iter().rev() {
         state.bring(instance, goal.layout.place(instance), options);
     }
     (state.steps.len() == n_moved).then_some(state)
@@ -132,20 +136,22 @@ pub(super) fn direct<'a>(
     options: &BalanceOptions,
 ) -> State<'a> {
     let mut n_moves: BTreeMap<InstanceIdx, usize> = BTreeMap::new();
-    plan.steps.iter().for_each(|step| *n_moves.entry(step.instance).or_default() += 1);
-    let wanderers = n_moves.iter().filter(|(_, n)| **n > 1).map(|(instance, _)| *instance);
+    for step in &plan.steps {
+        *n_moves.entry(step.instance).or_default() += 1;
+    }
+    let detoured = n_moves.iter().filter(|(_, n)| **n > 1).map(|(instance, _)| *instance);
     let mut best = plan;
     let mut n_replayed = 0;
-    for instance in wanderers {
+    for instance in detoured {
         let is_own = |step: &Step| step.instance == instance;
         let first = best.steps.iter().position(is_own);
         let last = best.steps.iter().rposition(is_own);
-        for at in first.into_iter().chain(last) {
+        for index in first.into_iter().chain(last) {
             if n_replayed > REPLAYED_MAX {
                 return best;
             }
             n_replayed += best.steps.len();
-            if let Some(better) = without_detour(start, &best, instance, at, options) {
+            if let Some(better) = without_detour(start, &best, instance, index, options) {
                 best = better;
                 break;
             }
@@ -159,15 +165,17 @@ fn without_detour<'a>(
     start: &State<'a>,
     plan: &State<'a>,
     instance: InstanceIdx,
-    at: usize,
+    index: usize,
     options: &BalanceOptions,
 ) -> Option<State<'a>> {
     let mut state = start.clone();
     for (position, step) in plan.steps.iter().enumerate() {
-        let to = match step.instance == instance {
-            true if position != at => continue,
-            true => plan.layout.place(instance),
-            false => step.to,
+        let to = if step.instance != instance {
+            step.to
+        } else if position == index {
+            plan.layout.place(instance)
+        } else {
+            continue;
         };
         // An instance that ends up on its original nodes needs no move.
         let is_there = state.layout.place(step.instance) == to;

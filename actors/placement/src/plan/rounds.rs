@@ -14,7 +14,10 @@ use crate::score::n1_optimum;
 const INSTANCES_FOR_TWO: usize = 400;
 
 /// The visits per instance in the default budget, up to [`VISITS`] in total.
-const SWEEPS: (usize, usize) = (200, 20);
+const SWEEPS: usize = 200;
+
+/// The additional visits per instance, which the default budget has in a cluster of any size.
+const SWEEPS_MIN: usize = 20;
 
 /// The cap on the visits that [`SWEEPS`] contributes. This many take a few seconds.
 const VISITS: usize = 1_000_000;
@@ -58,15 +61,15 @@ impl<'a> Rounds<'a> {
     ) -> Self {
         let n_searchers = if movable.len() < INSTANCES_FOR_TWO { 1 } else { 2 };
         let searcher = || Searcher::new(start.clone(), nodes, movable, &options.balance);
-        let least = n1_optimum(start.cluster, &start.layout, nodes) + options.balance.excess_min;
-        let n_visits_max = (SWEEPS.0 * movable.len()).min(VISITS) + SWEEPS.1 * movable.len();
+        let optimum = n1_optimum(start.cluster, &start.layout, nodes) + options.balance.excess_min;
+        let n_visits_max = (SWEEPS * movable.len()).min(VISITS) + SWEEPS_MIN * movable.len();
         let cost_weight = options.cost_weight.unwrap_or(COST_WEIGHT);
         Self {
             start,
             options,
             searchers: std::iter::repeat_with(searcher).take(n_searchers).collect(),
             best: start.clone(),
-            target: steepest.as_ref().map_or(least, |steepest| steepest.score().max(least)),
+            target: steepest.as_ref().map_or(optimum, |steepest| steepest.score().max(optimum)),
             steepest,
             cost_weight: cost_weight / fraction(nodes.len().max(1) as i64),
             n_visits_max: options.n_visits_max.unwrap_or(n_visits_max),
@@ -80,48 +83,52 @@ impl<'a> Rounds<'a> {
         miss_weight * miss + self.cost_weight * plan.cost_gib
     }
 
-    pub(super) fn run(mut self, watcher: &dyn Watcher) -> State<'a> {
+    pub(super) fn run(mut self, observer: &dyn Watcher) -> State<'a> {
         // With a target from steepest descent, reaching it matters more than the cost.
-        let last = if self.steepest.is_some() { 0.25 } else { 1.0 };
-        let stages = STAGES.into_iter().chain([last]);
-        let cost_weights: Vec<f64> = stages.map(|times| times * self.cost_weight).collect();
+        let last_factor = if self.steepest.is_some() { 0.25 } else { 1.0 };
+        let stages = STAGES.into_iter().chain([last_factor]);
+        let cost_weights: Vec<f64> = stages.map(|factor| factor * self.cost_weight).collect();
         let mut n_visits = 0;
         let mut seed = self.options.seed;
-        let last_hope = fraction(self.n_visits_max as i64) * PATIENCE;
-        while n_visits < self.n_visits_max && !watcher.should_stop() {
+        let fallback_after = fraction(self.n_visits_max as i64) * PATIENCE;
+        while n_visits < self.n_visits_max && !observer.should_stop() {
             for searcher in &mut self.searchers {
                 searcher.dice.seed(seed);
                 seed = seed.wrapping_add(1);
             }
-            self.rebuild(&cost_weights, watcher);
-            for at in 0..self.searchers.len() {
-                let plan = &self.searchers[at].state;
+            self.rebuild(&cost_weights, observer);
+            for index in 0..self.searchers.len() {
+                let plan = &self.searchers[index].state;
                 if self.value(plan) <= self.value(&self.best) {
                     self.best.clone_from(plan);
                 }
             }
             n_visits = self.searchers.iter().map(|searcher| searcher.n_visits).sum();
-            if fraction(n_visits as i64) > last_hope
+            if fraction(n_visits as i64) > fallback_after
                 && let Some(steepest) = &self.steepest
                 && self.best.score() > steepest.score() + ROUNDING
             {
                 self.best.clone_from(steepest);
             }
-            watcher.progress(n_visits.min(self.n_visits_max), self.n_visits_max, self.best.score());
+            observer.progress(
+                n_visits.min(self.n_visits_max),
+                self.n_visits_max,
+                self.best.score(),
+            );
         }
         self.finish()
     }
 
     /// Lets each searcher build a plan.
-    fn rebuild(&mut self, cost_weights: &[f64], watcher: &dyn Watcher) {
+    fn rebuild(&mut self, cost_weights: &[f64], observer: &dyn Watcher) {
         let start = self.start;
         let steps = self.best.steps.as_slice();
-        let goal = (cost_weights, self.target);
+        let target = self.target;
         match self.searchers.as_mut_slice() {
-            [searcher] => searcher.rebuild(start, steps, goal, watcher),
+            [searcher] => searcher.rebuild(start, steps, cost_weights, target, observer),
             several => std::thread::scope(|scope| {
                 for searcher in several {
-                    scope.spawn(|| searcher.rebuild(start, steps, goal, watcher));
+                    scope.spawn(|| searcher.rebuild(start, steps, cost_weights, target, observer));
                 }
             }),
         }

@@ -35,48 +35,51 @@ struct Job {
 fn jobs(cluster: &Cluster, n_nodes: usize, steps: &[Step]) -> Vec<Job> {
     let mut last: Vec<Option<usize>> = vec![None; n_nodes];
     let mut jobs: Vec<Job> = Vec::with_capacity(steps.len());
-    for (at, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate() {
         let mut nodes: Vec<NodeIdx> = step.from.nodes().chain(step.to.nodes()).collect();
         nodes.sort_unstable();
         nodes.dedup();
         let mut before: Vec<usize> =
-            nodes.iter().filter_map(|node| last[node.at()].replace(at)).collect();
+            nodes.iter().filter_map(|node| last[node.at()].replace(index)).collect();
         before.sort_unstable();
         before.dedup();
-        before.iter().for_each(|&other| jobs[other].after.push(at));
+        for &other in &before {
+            jobs[other].after.push(index);
+        }
         let cost = Cost::of(cluster.demand(step.instance), step.how);
         let mib = fraction(cost.copied_mib + cost.migrated_mib);
         let n_before = before.len();
         jobs.push(Job { nodes, mib, chain_mib: mib, n_before, after: Vec::new() });
     }
-    for at in (0..jobs.len()).rev() {
-        let longest = jobs[at].after.iter().map(|&other| jobs[other].chain_mib);
-        jobs[at].chain_mib += longest.fold(0.0, f64::max);
+    for index in (0..jobs.len()).rev() {
+        let longest = jobs[index].after.iter().map(|&other| jobs[other].chain_mib);
+        jobs[index].chain_mib += longest.fold(0.0, f64::max);
     }
     jobs
 }
 
 /// Groups the jobs into sets of indices, and returns the sum of each set's largest transfer in MiB.
 /// With `defer_large`, jobs that are larger than the next job on the critical path are postponed.
-fn sets(jobs: &[Job], wait: bool) -> (Vec<Vec<usize>>, f64) {
-    let mut n_before: Vec<usize> = jobs.iter().map(|job| job.n_before).collect();
-    let mut ready: Vec<usize> = (0..jobs.len()).filter(|&at| n_before[at] == 0).collect();
+fn sets(jobs: &[Job], defer_large: bool) -> (Vec<Vec<usize>>, f64) {
+    let mut n_waiting_for: Vec<usize> = jobs.iter().map(|job| job.n_before).collect();
+    let mut ready: Vec<usize> =
+        (0..jobs.len()).filter(|&index| n_waiting_for[index] == 0).collect();
     let mut sets = Vec::new();
     let mut total = 0.0;
     while !ready.is_empty() {
-        let urgent =
+        let critical =
             ready.iter().max_by(|&&a, &&b| jobs[a].chain_mib.total_cmp(&jobs[b].chain_mib));
-        let most = urgent.map_or(0.0, |&at| jobs[at].mib);
+        let limit_mib = critical.map_or(0.0, |&index| jobs[index].mib);
         let (set, later): (Vec<usize>, Vec<usize>) =
-            ready.iter().partition(|&&at| !wait || jobs[at].mib <= most);
+            ready.iter().partition(|&&index| !defer_large || jobs[index].mib <= limit_mib);
         ready = later;
-        for other in set.iter().flat_map(|&at| &jobs[at].after) {
-            n_before[*other] -= 1;
-            if n_before[*other] == 0 {
+        for other in set.iter().flat_map(|&index| &jobs[index].after) {
+            n_waiting_for[*other] -= 1;
+            if n_waiting_for[*other] == 0 {
                 ready.push(*other);
             }
         }
-        total += set.iter().map(|&at| jobs[at].mib).fold(0.0, f64::max);
+        total += set.iter().map(|&index| jobs[index].mib).fold(0.0, f64::max);
         sets.push(set);
     }
     (sets, total)
@@ -86,17 +89,17 @@ fn sets(jobs: &[Job], wait: bool) -> (Vec<Vec<usize>>, f64) {
 fn consecutive(jobs: &[Job]) -> (Vec<Vec<usize>>, f64) {
     let mut sets: Vec<Vec<usize>> = Vec::new();
     let mut busy: Vec<NodeIdx> = Vec::new();
-    for (at, job) in jobs.iter().enumerate() {
+    for (index, job) in jobs.iter().enumerate() {
         match sets.last_mut() {
-            Some(set) if !job.nodes.iter().any(|node| busy.contains(node)) => set.push(at),
+            Some(set) if !job.nodes.iter().any(|node| busy.contains(node)) => set.push(index),
             _ => {
                 busy.clear();
-                sets.push(vec![at]);
+                sets.push(vec![index]);
             }
         }
         busy.extend(&job.nodes);
     }
-    let largest = |set: &Vec<usize>| set.iter().map(|&at| jobs[at].mib).fold(0.0, f64::max);
+    let largest = |set: &Vec<usize>| set.iter().map(|&index| jobs[index].mib).fold(0.0, f64::max);
     let total = sets.iter().map(largest).sum();
     (sets, total)
 }
@@ -112,11 +115,11 @@ pub fn schedule(
     mib_per_second: f64,
 ) -> Schedule {
     let jobs = jobs(cluster, layout.loads.len(), steps);
-    let mut ways = [consecutive(&jobs), sets(&jobs, false), sets(&jobs, true)];
-    ways.sort_by(|a, b| a.1.total_cmp(&b.1));
+    let mut groupings = [consecutive(&jobs), sets(&jobs, false), sets(&jobs, true)];
+    groupings.sort_by(|a, b| a.1.total_cmp(&b.1));
     let start = State::new(cluster, layout, nodes);
     let duration = |mib| Duration::try_from_secs_f64(mib / mib_per_second).unwrap_or(Duration::MAX);
-    for (sets, mib) in ways {
+    for (sets, mib) in groupings {
         if let Some(sets) = replay(start.clone(), steps, &sets, options) {
             return Schedule { sets, duration: duration(mib) };
         }
@@ -140,10 +143,10 @@ fn replay(
     let mut scheduled = Vec::with_capacity(sets.len());
     for set in sets {
         let n_before = state.steps.len();
-        for &at in set {
-            let Step { instance, how, .. } = steps[at];
-            let change = state.layout.attempt(state.cluster, instance, how, force).ok()?;
-            state.step(how, &change);
+        for &index in set {
+            let Step { instance, how: action, .. } = steps[index];
+            let change = state.layout.attempt(state.cluster, instance, action, force).ok()?;
+            state.step(action, &change);
             if is_exact && let Some(step) = state.steps.last_mut() {
                 step.score = state.running.balance.score();
             }

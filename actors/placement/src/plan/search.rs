@@ -29,8 +29,8 @@ struct Best<'a> {
 
 impl Offers for Best<'_> {
     #[inline]
-    fn offer(&mut self, score: f64, candidate: Candidate, place: Place) {
-        if score >= self.value || self.state.collides(candidate.0, place) {
+    fn offer(&mut self, score: f64, candidate: Candidate, placement: Place) {
+        if score >= self.value || self.state.collides(candidate.0, placement) {
             return;
         }
         let value = score + self.cost_weight * Cost::of(self.demand, candidate.1).weight_gib();
@@ -78,48 +78,50 @@ impl<'a> Searcher<'a> {
         &mut self,
         start: &State<'a>,
         steps: &[Step],
-        (cost_weights, enough): (&[f64], f64),
-        watcher: &dyn Watcher,
+        cost_weights: &[f64],
+        target_score: f64,
+        observer: &dyn Watcher,
     ) {
         // Count at least one visit, so that the search ends even without movable instances.
         self.n_visits += 1;
         self.state.clone_from(start);
-        let dropped = DROPPED_MAX * self.dice.f64();
+        let drop_rate = DROPPED_MAX * self.dice.f64();
         // Drop either random moves or all moves that involve certain nodes. If some of a node's
         // moves remained, they would keep other instances from moving there.
         let by_node = self.dice.bool();
         let salt = self.dice.u64(..);
         let is_cleared =
-            |node: NodeIdx| fastrand::Rng::with_seed(salt ^ u64::from(node.0)).f64() < dropped;
+            |node: NodeIdx| fastrand::Rng::with_seed(salt ^ u64::from(node.0)).f64() < drop_rate;
         for step in steps {
             let is_dropped = if by_node {
                 is_cleared(step.from.primary) || is_cleared(step.to.primary)
             } else {
-                self.dice.f64() < dropped
+                self.dice.f64() < drop_rate
             };
             if !is_dropped {
                 self.state.bring(step.instance, step.to, self.options);
             }
         }
         for &cost_weight in cost_weights {
-            self.descend(cost_weight, enough, watcher);
+            self.descend(cost_weight, target_score, observer);
         }
     }
 
     /// Visits each instance once and makes the moves that gain at least `cost_weight` per GiB.
     /// Stops early when `target_score` is reached.
-    fn descend(&mut self, cost_weight: f64, enough: f64, watcher: &dyn Watcher) {
+    fn descend(&mut self, cost_weight: f64, target_score: f64, observer: &dyn Watcher) {
         self.dice.shuffle(&mut self.order);
         let n_steps_max = self.options.n_moves_max.unwrap_or(usize::MAX);
-        for at in 0..self.order.len() {
-            let asks = at.is_multiple_of(VISITS_BETWEEN_QUESTIONS);
-            let is_over = self.state.steps.len() >= n_steps_max || self.state.score() <= enough;
-            if is_over || (asks && watcher.should_stop()) {
+        for index in 0..self.order.len() {
+            let should_poll = index.is_multiple_of(VISITS_BETWEEN_QUESTIONS);
+            let is_over =
+                self.state.steps.len() >= n_steps_max || self.state.score() <= target_score;
+            if is_over || (should_poll && observer.should_stop()) {
                 return;
             }
             self.n_visits += 1;
-            if let Some((how, change)) = self.find(self.order[at], cost_weight) {
-                self.state.step(how, &change);
+            if let Some((action, change)) = self.find(self.order[index], cost_weight) {
+                self.state.step(action, &change);
             }
         }
     }
@@ -131,29 +133,30 @@ impl<'a> Searcher<'a> {
         }
         let n_targets = self.targets.len().min(TARGETS_MAX);
         if n_targets < self.targets.len() {
-            for at in 0..n_targets {
-                let other = self.dice.usize(at..self.targets.len());
-                self.targets.swap(at, other);
+            for index in 0..n_targets {
+                let other = self.dice.usize(index..self.targets.len());
+                self.targets.swap(index, other);
             }
         }
-        let outlook = running.outlook();
+        let estimator = running.outlook();
         let demand = cluster.demand(instance);
-        let look = Look { cluster, layout, outlook: &outlook, instance, demand, cost_weight };
-        if !look.choose(&self.targets[..n_targets], &mut self.shortlist) {
+        let shortlister =
+            Look { cluster, layout, outlook: &estimator, instance, demand, cost_weight };
+        if !shortlister.choose(&self.targets[..n_targets], &mut self.shortlist) {
             return None;
         }
         let search = Search {
             cluster,
             layout,
-            outlook: &outlook,
+            outlook: &estimator,
             targets: &self.shortlist,
             options: self.options,
         };
-        let value = self.options.to_beat(outlook.present()) - GAIN_MIN;
+        let value = self.options.to_beat(estimator.present()) - GAIN_MIN;
         let mut best = Best { state: &self.state, demand, cost_weight, value, how: None };
         search.offer_all(instance, &mut best);
-        let (_, how) = best.how?;
+        let (_, action) = best.how?;
         let force = self.options.ignore_soft_errors;
-        Some((how, layout.attempt(cluster, instance, how, force).ok()?))
+        Some((action, layout.attempt(cluster, instance, action, force).ok()?))
     }
 }

@@ -6,7 +6,7 @@
 use super::cost::Cost;
 use crate::cluster::{Cluster, Demand, Layout, Move, fraction};
 use crate::index::{InstanceIdx, NodeIdx};
-use crate::score::{ALL, Estimate, Footprint, Outlook, PLAIN};
+use crate::score::{ALL, Estimate, Footprint, NodeRef, Outlook, PLAIN};
 
 /// The number of nodes shortlisted for the disks alone, and again for the disks and the guest.
 const CHOSEN: usize = 3;
@@ -38,99 +38,103 @@ impl Lowest {
         if rise >= self.0[CHOSEN - 1].0 {
             return;
         }
-        let mut at = CHOSEN - 1;
-        while at > 0 && rise < self.0[at - 1].0 {
-            self.0[at] = self.0[at - 1];
-            at -= 1;
+        let mut index = CHOSEN - 1;
+        while index > 0 && rise < self.0[index - 1].0 {
+            self.0[index] = self.0[index - 1];
+            index -= 1;
         }
-        self.0[at] = (rise, node);
+        self.0[index] = (rise, node);
     }
 }
 
 impl Look<'_> {
     /// Fills `shortlist` from `targets`. Returns whether any move might be worth its cost.
-    pub(super) fn choose(&self, targets: &[NodeIdx], chosen: &mut Vec<NodeIdx>) -> bool {
-        chosen.clear();
+    pub(super) fn choose(&self, targets: &[NodeIdx], shortlist: &mut Vec<NodeIdx>) -> bool {
+        shortlist.clear();
         if self.is_particular() {
-            chosen.extend_from_slice(targets);
+            shortlist.extend_from_slice(targets);
             return true;
         }
         if self.outlook.balance().is_plain() {
-            self.estimate::<PLAIN>(targets, chosen)
+            self.estimate::<PLAIN>(targets, shortlist)
         } else {
-            self.estimate::<ALL>(targets, chosen)
+            self.estimate::<ALL>(targets, shortlist)
         }
     }
 
-    fn estimate<const N: usize>(&self, targets: &[NodeIdx], chosen: &mut Vec<NodeIdx>) -> bool {
-        let place = self.layout.place(self.instance);
+    fn estimate<const N: usize>(&self, targets: &[NodeIdx], shortlist: &mut Vec<NodeIdx>) -> bool {
+        let placement = self.layout.place(self.instance);
         let footprint = Footprint::new(self.demand);
-        let kept_mib = fraction(self.demand.kept_memory_mib);
-        let estimate = |node: NodeIdx, comes| {
-            let at = (node, self.cluster.capacity(node));
-            footprint.estimate::<N>(self.outlook, at, kept_mib, comes)
+        let failover_mib = fraction(self.demand.kept_memory_mib);
+        let estimate = |node: NodeIdx, is_added| {
+            let node = NodeRef { idx: node, capacity: self.cluster.capacity(node) };
+            footprint.estimate::<N>(self.outlook, node, failover_mib, is_added)
         };
-        let comes = |node| estimate(node, true);
-        let leaves = |node| estimate(node, false);
-        let mut copies = Lowest::new();
-        let mut both = Lowest::new();
+        let addition = |node| estimate(node, true);
+        let removal = |node| estimate(node, false);
+        let mut for_disks = Lowest::new();
+        let mut for_both = Lowest::new();
         for &node in targets {
-            if node != place.primary && place.secondary != Some(node) {
-                let Estimate { copy, guest } = comes(node);
-                copies.offer(copy, node);
-                both.offer(copy + guest, node);
+            if node != placement.primary && placement.secondary != Some(node) {
+                let Estimate { copy: disks, guest } = addition(node);
+                for_disks.offer(disks, node);
+                for_both.offer(disks + guest, node);
             }
         }
-        let copy = copies.0[0].0;
-        let both_there = both.0[0].0;
-        let left = leaves(place.primary);
-        let is_worth = match place.secondary {
+        let best_disks = for_disks.0[0].0;
+        let best_both = for_both.0[0].0;
+        let off_primary = removal(placement.primary);
+        let is_promising = match placement.secondary {
             Some(secondary) => {
-                let gone = leaves(secondary);
-                let promoted = comes(secondary);
-                let changes_roles = left.guest + promoted.guest;
-                self.is_worth(changes_roles, Move::Failover)
-                    || self.is_worth(copy + gone.copy, Move::ReplaceSecondary(secondary))
+                let off_secondary = removal(secondary);
+                let promoted = addition(secondary);
+                let swap = off_primary.guest + promoted.guest;
+                self.is_worth(swap, Move::Failover)
                     || self.is_worth(
-                        copy + left.copy + changes_roles,
+                        best_disks + off_secondary.copy,
+                        Move::ReplaceSecondary(secondary),
+                    )
+                    || self.is_worth(
+                        best_disks + off_primary.copy + swap,
                         Move::FailoverAndReplace(secondary),
                     )
                     || self.is_worth(
-                        both_there + left.guest + gone.copy,
+                        best_both + off_primary.guest + off_secondary.copy,
                         Move::ReplaceAndFailover(secondary),
                     )
                     || self.is_worth(
-                        both_there + left.guest + left.copy,
+                        best_both + off_primary.guest + off_primary.copy,
                         Move::ReplacePrimary(secondary),
                     )
             }
             None => {
-                let rise = both_there + left.copy + left.guest;
-                self.is_worth(rise, Move::FailoverToAny(place.primary))
+                let rise = best_both + off_primary.copy + off_primary.guest;
+                self.is_worth(rise, Move::FailoverToAny(placement.primary))
             }
         };
-        for &(_, node) in copies.0.iter().chain(&both.0).filter(|(rise, _)| rise.is_finite()) {
-            if !chosen.contains(&node) {
-                chosen.push(node);
+        for &(_, node) in for_disks.0.iter().chain(&for_both.0).filter(|(rise, _)| rise.is_finite())
+        {
+            if !shortlist.contains(&node) {
+                shortlist.push(node);
             }
         }
-        is_worth
+        is_promising
     }
 
     /// Whether a move with this estimated change in the score might be worth its cost.
-    fn is_worth(&self, rise: f64, how: Move) -> bool {
-        -rise * SLACK > self.cost_weight * Cost::of(self.demand, how).weight_gib()
+    fn is_worth(&self, rise: f64, action: Move) -> bool {
+        -rise * SLACK > self.cost_weight * Cost::of(self.demand, action).weight_gib()
     }
 
     /// Whether a move might reduce penalties, which the estimates do not cover.
     fn is_particular(&self) -> bool {
-        let is_troubled = |node: NodeIdx| {
+        let may_be_penalized = |node: NodeIdx| {
             let capacity = self.cluster.capacity(node);
             let fails = capacity.is_offline || self.layout.load(node).fails_n1;
             fails || !capacity.locations.is_empty()
         };
         !self.demand.exclusion_tags.is_empty()
             || !self.demand.desired_locations.is_empty()
-            || self.layout.place(self.instance).nodes().any(is_troubled)
+            || self.layout.place(self.instance).nodes().any(may_be_penalized)
     }
 }

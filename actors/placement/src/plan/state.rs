@@ -37,12 +37,18 @@ impl<'a> State<'a> {
     }
 
     /// Applies a move and records it as a step.
-    pub(super) fn step(&mut self, how: Move, change: &Change) {
+    pub(super) fn step(&mut self, action: Move, change: &Change) {
         let instance = change.instance;
         let from = self.layout.place(change.instance);
         self.make(change);
-        self.cost_gib += Cost::of(self.cluster.demand(instance), how).weight_gib();
-        self.steps.push(Step { instance, how, from, to: change.place, score: self.score() });
+        self.cost_gib += Cost::of(self.cluster.demand(instance), action).weight_gib();
+        self.steps.push(Step {
+            instance,
+            how: action,
+            from,
+            to: change.place,
+            score: self.score(),
+        });
     }
 
     /// Whether a forthcoming instance would move next to an instance with the same exclusion tag.
@@ -66,19 +72,19 @@ impl<'a> State<'a> {
         options: &BalanceOptions,
     ) -> bool {
         let from = self.layout.place(instance);
-        let Some(how) = move_between(from, to) else { return false };
-        if self.collides(instance, to) || !options.allows(self.cluster, from, how) {
+        let Some(action) = move_between(from, to) else { return false };
+        if self.collides(instance, to) || !options.allows(self.cluster, from, action) {
             return false;
         }
         let force = options.ignore_soft_errors;
-        let Ok(change) = self.layout.attempt(self.cluster, instance, how, force) else {
+        let Ok(change) = self.layout.attempt(self.cluster, instance, action, force) else {
             return false;
         };
-        let outlook = self.running.outlook();
-        let score = outlook.score_after(self.cluster, &self.layout, &change);
-        let gains = score <= outlook.present() - GAIN_MIN;
+        let estimator = self.running.outlook();
+        let score = estimator.score_after(self.cluster, &self.layout, &change);
+        let gains = score <= estimator.present() - GAIN_MIN;
         if gains {
-            self.step(how, &change);
+            self.step(action, &change);
         }
         gains
     }

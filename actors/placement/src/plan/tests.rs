@@ -17,24 +17,24 @@ fn quick() -> PlanOptions {
     PlanOptions { n_visits_max: Some(1000), ..PlanOptions::default() }
 }
 
-fn score(made: &Made, plan: &Plan) -> f64 {
-    Balance::new(&made.cluster, &plan.layout, &made.nodes).score()
+fn score(sample: &Made, plan: &Plan) -> f64 {
+    Balance::new(&sample.cluster, &plan.layout, &sample.nodes).score()
 }
 
 /// Applies the moves in sequence, as Ganeti would, and returns the final score.
 #[track_caller]
-fn follow(made: &Made, steps: &[Step]) -> f64 {
-    let mut layout = made.layout.clone();
-    let mut score = Balance::new(&made.cluster, &layout, &made.nodes).score();
+fn follow(sample: &Made, steps: &[Step]) -> f64 {
+    let mut layout = sample.layout.clone();
+    let mut score = Balance::new(&sample.cluster, &layout, &sample.nodes).score();
     for step in steps {
-        assert_eq!(layout.place(step.instance), step.from, "it is elsewhere: {step:?}");
-        let change = layout.attempt(&made.cluster, step.instance, step.how, false);
-        let change = change.unwrap_or_else(|why| panic!("{step:?} is refused: {why:?}"));
+        assert_eq!(layout.place(step.instance), step.from, "wrong source: {step:?}");
+        let change = layout.attempt(&sample.cluster, step.instance, step.how, false);
+        let change = change.unwrap_or_else(|reason| panic!("{step:?} is refused: {reason:?}"));
         assert_eq!(change.place, step.to, "{step:?}");
-        layout.make(&made.cluster, &change);
-        let after = Balance::new(&made.cluster, &layout, &made.nodes).score();
+        layout.make(&sample.cluster, &change);
+        let after = Balance::new(&sample.cluster, &layout, &sample.nodes).score();
         assert!(after < score, "{step:?} is not worth it: {score} {after}");
-        assert!((after - step.score).abs() < 1e-6, "{after} is said to be {step:?}");
+        assert!((after - step.score).abs() < 1e-6, "the real score is {after}: {step:?}");
         score = after;
     }
     score
@@ -44,39 +44,41 @@ fn follow(made: &Made, steps: &[Step]) -> f64 {
 fn every_step_is_possible_and_lowers_the_score() {
     let mut n_steps = 0;
     for seed in SEEDS {
-        let made = made(seed);
-        let plan = plan(&made.cluster, &made.layout, &made.nodes, &quick(), &Unwatched);
-        let end = follow(&made, &plan.steps);
-        assert!((end - score(&made, &plan)).abs() < 1e-9, "seed {seed}");
-        assert!(end >= least_score(&made.cluster, &made.layout, &made.nodes), "seed {seed}");
+        let sample = made(seed);
+        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &Unwatched);
+        let end = follow(&sample, &plan.steps);
+        assert!((end - score(&sample, &plan)).abs() < 1e-9, "seed {seed}");
+        assert!(end >= least_score(&sample.cluster, &sample.layout, &sample.nodes), "seed {seed}");
         n_steps += plan.steps.len();
     }
-    assert!(n_steps > 50, "{n_steps} steps show little");
+    assert!(n_steps > 50, "only {n_steps} steps were checked");
 }
 
 #[test]
-fn the_balance_is_at_least_that_of_steepest_descent() {
+fn a_plan_is_at_least_as_balanced_as_steepest_descent() {
     for seed in SEEDS {
-        let made = made(seed);
+        let sample = made(seed);
         let options = BalanceOptions::default();
-        let mut steepest = Steepest::new(&made.cluster, made.layout.clone(), &made.nodes, &options);
+        let mut steepest =
+            Steepest::new(&sample.cluster, sample.layout.clone(), &sample.nodes, &options);
         while steepest.step().is_some() {}
-        let plan = plan(&made.cluster, &made.layout, &made.nodes, &quick(), &Unwatched);
-        let ours = score(&made, &plan);
-        let other = steepest.score();
-        assert!(ours <= other + 1e-8, "{ours} is above {other}, seed {seed}");
+        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &Unwatched);
+        let planned = score(&sample, &plan);
+        let baseline = steepest.score();
+        assert!(planned <= baseline + 1e-8, "{planned} is above {baseline}, seed {seed}");
     }
 }
 
 #[test]
 fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
     for seed in SEEDS {
-        let made = made(seed);
+        let sample = made(seed);
         let options = quick();
-        let plan = plan(&made.cluster, &made.layout, &made.nodes, &options, &Unwatched);
-        let cluster = &made.cluster;
-        let layout = &made.layout;
-        let schedule = schedule(cluster, layout, &made.nodes, &plan.steps, &options.balance, 100.0);
+        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &Unwatched);
+        let cluster = &sample.cluster;
+        let layout = &sample.layout;
+        let schedule =
+            schedule(cluster, layout, &sample.nodes, &plan.steps, &options.balance, 100.0);
         for set in &schedule.sets {
             let nodes = |step: &Step| {
                 let mut nodes: Vec<NodeIdx> = step.from.nodes().chain(step.to.nodes()).collect();
@@ -84,25 +86,30 @@ fn sets_of_jobs_share_no_node_and_can_run_in_their_order() {
                 nodes.dedup();
                 nodes
             };
-            let mut all: Vec<NodeIdx> = set.iter().flat_map(nodes).collect();
-            let n_nodes = all.len();
-            all.sort_unstable();
-            all.dedup();
-            assert_eq!(all.len(), n_nodes, "two jobs of a set use the same node, seed {seed}");
+            let mut used_nodes: Vec<NodeIdx> = set.iter().flat_map(nodes).collect();
+            let n_nodes = used_nodes.len();
+            used_nodes.sort_unstable();
+            used_nodes.dedup();
+            assert_eq!(
+                used_nodes.len(),
+                n_nodes,
+                "two jobs of a set use the same node, seed {seed}"
+            );
         }
         let in_order: Vec<Step> = schedule.sets.concat();
         assert_eq!(in_order.len(), plan.steps.len(), "seed {seed}");
-        let end = follow(&made, &in_order);
-        assert!((end - score(&made, &plan)).abs() < 1e-9, "seed {seed}");
+        let end = follow(&sample, &in_order);
+        assert!((end - score(&sample, &plan)).abs() < 1e-9, "seed {seed}");
     }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_plan() {
     for seed in SEEDS.take(8) {
-        let made = made(seed);
+        let sample = made(seed);
         let options = PlanOptions { seed, ..quick() };
-        let plan = || plan(&made.cluster, &made.layout, &made.nodes, &options, &Unwatched).steps;
+        let plan =
+            || plan(&sample.cluster, &sample.layout, &sample.nodes, &options, &Unwatched).steps;
         assert_eq!(plan(), plan());
     }
 }
@@ -120,17 +127,17 @@ impl Watcher for Impatient {
 }
 
 #[test]
-fn a_search_that_is_stopped_has_moves_that_can_be_made() {
-    for (seed, n_asked_max) in SEEDS.zip([0, 1, 2, 5, 20, 100, 400].into_iter().cycle()) {
-        let made = made(seed);
-        let watcher = Impatient { n_asked: AtomicUsize::new(0), n_asked_max };
-        let plan = plan(&made.cluster, &made.layout, &made.nodes, &quick(), &watcher);
-        follow(&made, &plan.steps);
+fn a_stopped_search_returns_a_feasible_plan() {
+    for (seed, n_polls_max) in SEEDS.zip([0, 1, 2, 5, 20, 100, 400].into_iter().cycle()) {
+        let sample = made(seed);
+        let observer = Impatient { n_asked: AtomicUsize::new(0), n_asked_max: n_polls_max };
+        let plan = plan(&sample.cluster, &sample.layout, &sample.nodes, &quick(), &observer);
+        follow(&sample, &plan.steps);
     }
 }
 
 #[test]
-fn a_planned_instance_does_not_come_beside_another_one_with_its_tag() {
+fn a_forthcoming_instance_is_not_moved_into_an_exclusion_tag_conflict() {
     // The second node has more free capacity and as many instances with the tag as the first.
     let file = "\
         default|g|preferred||\n\n\
@@ -146,8 +153,8 @@ fn a_planned_instance_does_not_come_beside_another_one_with_its_tag() {
     let layout = Layout::reported(&cluster, Rules::default());
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let options = BalanceOptions::default();
-    let theirs = Steepest::new(&cluster, layout.clone(), &nodes, &options).step();
-    assert_eq!(theirs.map(|step| step.how), Some(Move::Failover), "Ganeti moves it");
+    let ganeti_step = Steepest::new(&cluster, layout.clone(), &nodes, &options).step();
+    assert_eq!(ganeti_step.map(|step| step.how), Some(Move::Failover), "Ganeti moves it");
     let options = PlanOptions { cost_weight: Some(0.0), ..quick() };
     assert_eq!(plan(&cluster, &layout, &nodes, &options, &Unwatched).steps, []);
 }

@@ -25,14 +25,16 @@ pub(super) enum Leaving {
 
 impl Leaving {
     fn residents(self, cluster: &Cluster, layout: &Layout, node: NodeIdx) -> Vec<InstanceIdx> {
-        let has_second = |&instance: &InstanceIdx| cluster.demand(instance).has_secondary;
+        let has_secondary = |&instance: &InstanceIdx| cluster.demand(instance).has_secondary;
         match self {
-            Self::Redundant => layout.primaries(node).filter(has_second).collect(),
+            Self::Redundant => layout.primaries(node).filter(has_secondary).collect(),
             Self::Shared => {
                 let is_shared = |&instance: &InstanceIdx| cluster.is_everywhere(instance);
                 layout.primaries(node).filter(is_shared).collect()
             }
-            Self::Singles => layout.primaries(node).filter(|i| !has_second(i)).collect(),
+            Self::Singles => {
+                layout.primaries(node).filter(|instance| !has_secondary(instance)).collect()
+            }
             Self::Copies => layout.secondaries(node).collect(),
         }
     }
@@ -44,7 +46,7 @@ impl Leaving {
         cluster: &Cluster,
         layout: &mut Layout,
         instance: InstanceIdx,
-        mut others: impl Iterator<Item = NodeIdx>,
+        mut targets: impl Iterator<Item = NodeIdx>,
         force: bool,
     ) -> Option<Change> {
         match self {
@@ -54,9 +56,9 @@ impl Leaving {
                 is_online.then(|| layout.swap(cluster, instance)).flatten()
             }
             Self::Shared | Self::Singles => {
-                others.find_map(|node| layout.carry(cluster, instance, node, force))
+                targets.find_map(|node| layout.carry(cluster, instance, node, force))
             }
-            Self::Copies => others.find_map(|node| layout.carry_copy(cluster, instance, node)),
+            Self::Copies => targets.find_map(|node| layout.carry_copy(cluster, instance, node)),
         }
     }
 }
@@ -83,16 +85,16 @@ impl Emptying<'_> {
         cluster: &Cluster,
         layout: &Layout,
         nodes: &[NodeIdx],
-        stuck: E,
-        mut found: impl FnMut(Cleared) -> Result<(), E>,
+        error: E,
+        mut on_set: impl FnMut(Cleared) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut open = nodes.to_vec();
-        while !open.is_empty() {
-            let cleared = self.clear(cluster, layout, &mut open);
-            if cleared.nodes.is_empty() {
-                return Err(stuck);
+        let mut remaining = nodes.to_vec();
+        while !remaining.is_empty() {
+            let emptied = self.clear(cluster, layout, &mut remaining);
+            if emptied.nodes.is_empty() {
+                return Err(error);
             }
-            found(cleared)?;
+            on_set(emptied)?;
         }
         Ok(())
     }
@@ -100,21 +102,21 @@ impl Emptying<'_> {
     /// Empties as many of `nodes` as possible, one at a time, onto the nodes that stay in service.
     /// The nodes that could not be emptied remain in `nodes`.
     fn clear(&self, cluster: &Cluster, layout: &Layout, nodes: &mut Vec<NodeIdx>) -> Cleared {
-        let mut cleared = Cleared { nodes: Vec::new(), layout: layout.clone() };
-        let mut is_clear = vec![false; layout.loads.len()];
+        let mut emptied = Cleared { nodes: Vec::new(), layout: layout.clone() };
+        let mut is_emptied = vec![false; layout.loads.len()];
         nodes.retain(|&node| {
             let group = cluster.capacity(node).group;
             let can_take = |&other: &NodeIdx| {
-                other != node && !is_clear[other.at()] && cluster.capacity(other).group == group
+                other != node && !is_emptied[other.at()] && cluster.capacity(other).group == group
             };
-            let is_empty = self.empty(cluster, &mut cleared.layout, node, &can_take).is_some();
+            let is_empty = self.empty(cluster, &mut emptied.layout, node, &can_take).is_some();
             if is_empty {
-                cleared.nodes.push(node);
-                is_clear[node.at()] = true;
+                emptied.nodes.push(node);
+                is_emptied[node.at()] = true;
             }
             !is_empty
         });
-        cleared
+        emptied
     }
 
     /// Moves each instance to the first node where it fits. If one instance fits nowhere, rolls
@@ -127,21 +129,23 @@ impl Emptying<'_> {
         can_take: &dyn Fn(&NodeIdx) -> bool,
     ) -> Option<()> {
         let before = (*layout.load(node), layout.residents[node.at()].clone());
-        let mut back: Vec<Change> = Vec::new();
-        for &leaving in self.leaving {
-            for instance in leaving.residents(cluster, layout, node) {
-                let mut carry = |force| {
-                    let others = self.targets.iter().copied().filter(can_take);
-                    leaving.carry(cluster, layout, instance, others, force)
+        let mut undo: Vec<Change> = Vec::new();
+        for &class in self.leaving {
+            for instance in class.residents(cluster, layout, node) {
+                let mut try_move = |force| {
+                    let targets = self.targets.iter().copied().filter(can_take);
+                    class.carry(cluster, layout, instance, targets, force)
                 };
-                let goes_anywhere = matches!(leaving, Leaving::Shared | Leaving::Singles);
-                let is_careful = self.is_careful && goes_anywhere;
-                let carefully = if is_careful { carry(false) } else { None };
-                if let Some(change) = carefully.or_else(|| carry(true)) {
-                    back.push(change);
+                let goes_anywhere = matches!(class, Leaving::Shared | Leaving::Singles);
+                let spares_reserve = self.is_careful && goes_anywhere;
+                let unforced = if spares_reserve { try_move(false) } else { None };
+                if let Some(change) = unforced.or_else(|| try_move(true)) {
+                    undo.push(change);
                     continue;
                 }
-                back.iter().rev().for_each(|change| layout.make(cluster, change));
+                for change in undo.iter().rev() {
+                    layout.make(cluster, change);
+                }
                 // Also restore the order of the node's instances.
                 (layout.loads[node.at()], layout.residents[node.at()]) = before;
                 return None;
@@ -152,11 +156,11 @@ impl Emptying<'_> {
 }
 
 /// Fails over the DRBD primary instances of the nodes. Returns `None` if one does not fit.
-pub(super) fn migrate_off(cluster: &Cluster, mut cleared: Cleared) -> Option<Cleared> {
-    for &node in &cleared.nodes {
-        for instance in Leaving::Redundant.residents(cluster, &cleared.layout, node) {
-            cleared.layout.swap(cluster, instance)?;
+pub(super) fn migrate_off(cluster: &Cluster, mut emptied: Cleared) -> Option<Cleared> {
+    for &node in &emptied.nodes {
+        for instance in Leaving::Redundant.residents(cluster, &emptied.layout, node) {
+            emptied.layout.swap(cluster, instance)?;
         }
     }
-    Some(cleared)
+    Some(emptied)
 }

@@ -23,7 +23,7 @@ impl Colouring {
 
 /// The number of colours, assuming that they are numbered without gaps.
 fn n_colours(colours: &[usize]) -> usize {
-    colours.iter().max().map_or(0, |most| most + 1)
+    colours.iter().max().map_or(0, |highest| highest + 1)
 }
 
 /// Runs the three heuristics of `hroller`: largest degree first, DSATUR, and most coloured

@@ -55,35 +55,37 @@ pub fn reboot_graph(
 ) -> Option<Graph> {
     let &first = nodes.first()?;
     let last = nodes.last()?;
-    let mut is_in = vec![false; layout.loads.len()];
-    nodes.iter().for_each(|node| is_in[node.at()] = true);
+    let mut is_included = vec![false; layout.loads.len()];
+    for node in nodes {
+        is_included[node.at()] = true;
+    }
     let mut neighbours = vec![Vec::new(); last.at() - first.at() + 1];
-    let mut connect = |a: NodeIdx, b: NodeIdx| {
-        if is_in[a.at()] && is_in[b.at()] {
-            neighbours[a.at() - first.at()].push(b.at() - first.at());
+    let mut connect = |from: NodeIdx, to: NodeIdx| {
+        if is_included[from.at()] && is_included[to.at()] {
+            neighbours[from.at() - first.at()].push(to.at() - first.at());
         }
     };
     for instance in cluster.instances() {
-        let place = layout.place(instance);
-        if let Some(secondary) = place.secondary
+        let placement = layout.place(instance);
+        if let Some(secondary) = placement.secondary
             && cluster.demand(instance).has_secondary
         {
-            connect(place.primary, secondary);
-            connect(secondary, place.primary);
+            connect(placement.primary, secondary);
+            connect(secondary, placement.primary);
         }
     }
-    let is_chosen = is_in[first.at()..=last.at()].to_vec();
+    let is_chosen = is_included[first.at()..=last.at()].to_vec();
     let mut graph = Graph { first, neighbours, is_chosen };
     if !guests_stop {
         // Scratch space that marks the neighbours of one vertex at a time.
-        let mut is_near = vec![false; graph.len()];
+        let mut is_neighbour = vec![false; graph.len()];
         for node in cluster.nodes() {
-            let primaries = layout.secondaries(node).map(|i| layout.place(i).primary);
+            let primaries = layout.secondaries(node).map(|instance| layout.place(instance).primary);
             let mut primaries: Vec<NodeIdx> =
-                primaries.filter(|primary| is_in[primary.at()]).collect();
+                primaries.filter(|primary| is_included[primary.at()]).collect();
             primaries.sort_unstable();
             primaries.dedup();
-            graph.join_all(&primaries, &mut is_near);
+            graph.join_all(&primaries, &mut is_neighbour);
         }
     }
     Some(graph)
@@ -91,13 +93,17 @@ pub fn reboot_graph(
 
 impl Graph {
     /// Adds the missing edges between all of `nodes`, including an edge from each to itself.
-    fn join_all(&mut self, nodes: &[NodeIdx], is_near: &mut [bool]) {
+    fn join_all(&mut self, nodes: &[NodeIdx], is_neighbour: &mut [bool]) {
         let vertices = || nodes.iter().map(|node| node.at() - self.first.at());
-        for a in vertices() {
-            let neighbours = &mut self.neighbours[a];
-            neighbours.iter().for_each(|&b| is_near[b] = true);
-            neighbours.extend(vertices().filter(|&b| !is_near[b]));
-            neighbours.iter().for_each(|&b| is_near[b] = false);
+        for from in vertices() {
+            let neighbours = &mut self.neighbours[from];
+            for &to in neighbours.iter() {
+                is_neighbour[to] = true;
+            }
+            neighbours.extend(vertices().filter(|&to| !is_neighbour[to]));
+            for &to in neighbours.iter() {
+                is_neighbour[to] = false;
+            }
         }
     }
 }

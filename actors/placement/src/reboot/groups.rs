@@ -74,13 +74,13 @@ pub fn reboot_groups(
     cluster: &Cluster,
     layout: &Layout,
     graph: &Graph,
-    leave: Leave,
+    scope: Leave,
 ) -> Result<RebootGroups, Stuck> {
     let colourings = colourings(graph);
     // On a tie, take the first colouring, because scripts expect the groups of Ganeti's `hroller`.
     let best = colourings.iter().min_by_key(|colouring| colouring.groups.len());
     let best = best.unwrap_or(&colourings[0]);
-    let groups = Emptier::new(cluster, layout, graph, leave).groups(best)?;
+    let groups = Emptier::new(cluster, layout, graph, scope).groups(best)?;
     Ok(RebootGroups { groups: ordered(cluster, groups), colourings })
 }
 
@@ -95,10 +95,10 @@ struct Emptier<'a> {
 }
 
 impl<'a> Emptier<'a> {
-    fn new(cluster: &'a Cluster, layout: &'a Layout, graph: &'a Graph, leave: Leave) -> Self {
+    fn new(cluster: &'a Cluster, layout: &'a Layout, graph: &'a Graph, scope: Leave) -> Self {
         let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
         let targets = cluster.nodes().filter(is_online).collect();
-        Self { cluster, layout, graph, targets, leave }
+        Self { cluster, layout, graph, targets, leave: scope }
     }
 
     /// Returns the groups of Ganeti's `hroller`, unless emptying node by node gives fewer.
@@ -119,14 +119,18 @@ impl<'a> Emptier<'a> {
     }
 
     fn classes(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
-        let nodes = |vertices: &Vec<usize>| vertices.iter().map(|&v| self.graph.node(v)).collect();
+        let nodes = |vertices: &Vec<usize>| {
+            vertices.iter().map(|&vertex| self.graph.node(vertex)).collect()
+        };
         colouring.groups.iter().map(nodes).collect()
     }
 
     /// The colour classes, restricted to the selected nodes.
     fn chosen(&self, colouring: &Colouring) -> Vec<Vec<NodeIdx>> {
         let mut classes = self.classes(colouring);
-        classes.iter_mut().for_each(|nodes| nodes.retain(|&node| self.graph.has_chosen(node)));
+        for nodes in &mut classes {
+            nodes.retain(|&node| self.graph.has_chosen(node));
+        }
         classes
     }
 
@@ -143,22 +147,26 @@ impl<'a> Emptier<'a> {
     fn in_turn(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
         let cluster = self.cluster;
         let before = self.layout;
-        let emptying = |leaving| Emptying { targets: &self.targets, leaving, is_careful: false };
+        let strategy = |instance_classes| Emptying {
+            targets: &self.targets,
+            leaving: instance_classes,
+            is_careful: false,
+        };
         let mut groups = Vec::new();
-        let mut add = |cleared: Cleared| {
+        let mut add = |emptied: Cleared| {
             if !self.leave.copies {
-                groups.push(self.group(cleared));
+                groups.push(self.group(emptied));
                 return Ok(());
             }
             let Cleared { nodes, layout } =
-                migrate_off(cluster, cleared).ok_or(Stuck::Migration)?;
-            emptying(&[Leaving::Copies]).cut(cluster, &layout, &nodes, Stuck::Copies, |cleared| {
-                groups.push(self.group(cleared));
+                migrate_off(cluster, emptied).ok_or(Stuck::Migration)?;
+            strategy(&[Leaving::Copies]).cut(cluster, &layout, &nodes, Stuck::Copies, |emptied| {
+                groups.push(self.group(emptied));
                 Ok(())
             })
         };
         for nodes in classes {
-            let (leaving, stuck) = match self.leave.singles {
+            let (instance_classes, error) = match self.leave.singles {
                 Singles::All => (&[Leaving::Singles], Stuck::NonRedundant),
                 Singles::Shared => (&[Leaving::Shared], Stuck::Shared),
                 Singles::None => {
@@ -166,7 +174,7 @@ impl<'a> Emptier<'a> {
                     continue;
                 }
             };
-            emptying(leaving).cut(cluster, before, nodes, stuck, &mut add)?;
+            strategy(instance_classes).cut(cluster, before, nodes, error, &mut add)?;
         }
         Ok(groups)
     }
@@ -174,16 +182,17 @@ impl<'a> Emptier<'a> {
     /// Empties one node completely before the next, so that instances without a secondary do not
     /// take the memory that DRBD instances need for a failover. Ganeti fails in that case.
     fn together(&self, classes: &[Vec<NodeIdx>]) -> Result<Vec<RebootGroup>, Stuck> {
-        let leaving: &[Leaving] = match self.leave.singles {
+        let instance_classes: &[Leaving] = match self.leave.singles {
             Singles::All => &[Leaving::Redundant, Leaving::Singles, Leaving::Copies],
             Singles::Shared => &[Leaving::Redundant, Leaving::Shared, Leaving::Copies],
             Singles::None => &[Leaving::Redundant, Leaving::Copies],
         };
-        let emptying = Emptying { targets: &self.targets, leaving, is_careful: true };
+        let strategy =
+            Emptying { targets: &self.targets, leaving: instance_classes, is_careful: true };
         let mut groups = Vec::new();
         for nodes in classes {
-            emptying.cut(self.cluster, self.layout, nodes, Stuck::Copies, |cleared| {
-                groups.push(self.group(cleared));
+            strategy.cut(self.cluster, self.layout, nodes, Stuck::Copies, |emptied| {
+                groups.push(self.group(emptied));
                 Ok(())
             })?;
         }
@@ -198,7 +207,9 @@ impl<'a> Emptier<'a> {
 /// Sorts large groups first and the master last.
 fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> {
     let is_master = |node: &NodeIdx| cluster.description.node(*node).is_master;
-    groups.iter_mut().for_each(|group| group.nodes.sort_by_key(is_master));
+    for group in &mut groups {
+        group.nodes.sort_by_key(is_master);
+    }
     groups.sort_by_key(|group| std::cmp::Reverse(group.nodes.len()));
     groups.sort_by_key(|group| group.nodes.last().is_some_and(is_master));
     groups
@@ -207,15 +218,15 @@ fn ordered(cluster: &Cluster, mut groups: Vec<RebootGroup>) -> Vec<RebootGroup> 
 /// The instances whose nodes have changed, except those that only swapped primary and secondary.
 fn moved(cluster: &Cluster, before: &Layout, after: &Layout) -> Vec<(InstanceIdx, Place)> {
     let is_moved = |instance: InstanceIdx| {
-        let place = |layout: &Layout| {
+        let placement_in = |layout: &Layout| {
             if cluster.demand(instance).has_secondary {
                 layout.place(instance)
             } else {
                 Place { secondary: None, ..layout.place(instance) }
             }
         };
-        let old = place(before);
-        let new = place(after);
+        let old = placement_in(before);
+        let new = placement_in(after);
         let is_swapped = old.secondary == Some(new.primary) && new.secondary == Some(old.primary);
         (new != old && !is_swapped).then_some((instance, new))
     };

@@ -49,45 +49,56 @@ fn each_heuristic_gives_neighbours_different_colours() {
 }
 
 /// Whether two nodes can be rebooted together, computed directly from the instances.
-fn are_apart(made: &Made, a: NodeIdx, b: NodeIdx, guests_stop: bool) -> bool {
+fn are_apart(sample: &Made, first: NodeIdx, second: NodeIdx, guests_stop: bool) -> bool {
     let mirrored = || {
-        let demands = made.cluster.instances().map(|i| (made.cluster.demand(i), i));
+        let demands =
+            sample.cluster.instances().map(|instance| (sample.cluster.demand(instance), instance));
         demands.filter(|(demand, _)| demand.has_secondary)
     };
-    let place = |instance| made.layout.place(instance);
-    let has_both = |(_, i)| place(i).nodes().all(|node| node == a || node == b);
+    let placement_of = |instance| sample.layout.place(instance);
+    let has_both =
+        |(_, instance)| placement_of(instance).nodes().all(|node| node == first || node == second);
     let guests_go_to = |from| {
         let guests = mirrored().filter(|(demand, _)| !demand.is_forthcoming);
-        guests.map(|(_, i)| place(i)).filter(move |p| p.primary == from).map(|p| p.secondary)
+        guests
+            .map(|(_, instance)| placement_of(instance))
+            .filter(move |placement| placement.primary == from)
+            .map(|placement| placement.secondary)
     };
     !mirrored().any(has_both)
-        && (guests_stop || guests_go_to(a).all(|node| guests_go_to(b).all(|other| other != node)))
+        && (guests_stop
+            || guests_go_to(first).all(|node| guests_go_to(second).all(|other| other != node)))
 }
 
 // covers: C286
 #[test]
-fn nodes_in_one_group_are_not_in_each_others_way() {
+fn nodes_in_one_group_do_not_conflict() {
     for seed in 0..60 {
-        let made = made(seed);
+        let sample = made(seed);
         let guests_stop = seed % 2 == 0;
-        let online = |node: &NodeIdx| !made.cluster.capacity(*node).is_offline;
-        let nodes: Vec<NodeIdx> = made.nodes.iter().copied().filter(online).collect();
-        let graph = reboot_graph(&made.cluster, &made.layout, &nodes, guests_stop).expect("nodes");
-        let singles = [Singles::None, Singles::All, Singles::Shared][seed as usize % 3];
-        let leave = Leave { singles, copies: false };
-        let found = reboot_groups(&made.cluster, &made.layout, &graph, leave);
-        let Ok(RebootGroups { groups, .. }) = found else { continue };
-        let mut all: Vec<NodeIdx> = groups.iter().flat_map(|g| g.nodes.clone()).collect();
-        all.sort_unstable();
-        assert_eq!(all, nodes, "seed {seed}");
+        let online = |node: &NodeIdx| !sample.cluster.capacity(*node).is_offline;
+        let nodes: Vec<NodeIdx> = sample.nodes.iter().copied().filter(online).collect();
+        let graph =
+            reboot_graph(&sample.cluster, &sample.layout, &nodes, guests_stop).expect("nodes");
+        let non_redundant = [Singles::None, Singles::All, Singles::Shared][seed as usize % 3];
+        let scope = Leave { singles: non_redundant, copies: false };
+        let result = reboot_groups(&sample.cluster, &sample.layout, &graph, scope);
+        let Ok(RebootGroups { groups, .. }) = result else { continue };
+        let mut grouped: Vec<NodeIdx> =
+            groups.iter().flat_map(|group| group.nodes.clone()).collect();
+        grouped.sort_unstable();
+        assert_eq!(grouped, nodes, "seed {seed}");
         for group in groups {
             for (instance, _) in &group.moves {
-                let mut left = made.layout.place(*instance).nodes();
-                assert!(left.any(|node| group.nodes.contains(&node)), "seed {seed}: {instance:?}");
+                let mut old_nodes = sample.layout.place(*instance).nodes();
+                assert!(
+                    old_nodes.any(|node| group.nodes.contains(&node)),
+                    "seed {seed}: {instance:?}"
+                );
             }
-            for (at, &a) in group.nodes.iter().enumerate() {
-                for &b in &group.nodes[..at] {
-                    assert!(are_apart(&made, a, b, guests_stop), "seed {seed}: {a:?} {b:?}");
+            for (index, &a) in group.nodes.iter().enumerate() {
+                for &b in &group.nodes[..index] {
+                    assert!(are_apart(&sample, a, b, guests_stop), "seed {seed}: {a:?} {b:?}");
                 }
             }
         }
@@ -118,19 +129,23 @@ single|5000|10000|1|running|Y|a||plain||1|-
 
 // covers: C286
 #[test]
-fn a_node_is_emptied_without_taking_the_room_that_its_own_guests_need() {
+fn emptying_a_node_leaves_memory_for_the_failover_of_its_guests() {
     let (cluster, layout) = described(CROWDED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let leave = Leave { copies: true, ..Leave::default() };
-    let found = reboot_groups(&cluster, &layout, &graph, leave).expect("there is room for all");
-    let first = found.groups.iter().find(|group| group.nodes.contains(&nodes[0])).expect("a");
+    let scope = Leave { copies: true, ..Leave::default() };
+    let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
+    let first = result.groups.iter().find(|group| group.nodes.contains(&nodes[0])).expect("a");
     let goes_to = |instance: usize| {
-        let of = |(moved, _): &&(crate::index::InstanceIdx, _)| moved.at() == instance;
-        first.moves.iter().find(of).map(|(_, place)| (place.primary, place.secondary))
+        let is_instance = |(moved, _): &&(crate::index::InstanceIdx, _)| moved.at() == instance;
+        first
+            .moves
+            .iter()
+            .find(is_instance)
+            .map(|(_, placement)| (placement.primary, placement.secondary))
     };
-    assert_eq!(goes_to(0), Some((nodes[1], Some(nodes[2]))), "the copy leaves the node, too");
-    assert_eq!(goes_to(1), Some((nodes[2], None)), "the second node needs its room");
+    assert_eq!(goes_to(0), Some((nodes[1], Some(nodes[2]))), "the replica leaves the node too");
+    assert_eq!(goes_to(1), Some((nodes[2], None)), "the second node needs its memory");
 }
 
 /// The DRBD instance can fail over to its secondary node only after the other instance has left it.
@@ -151,14 +166,14 @@ single|8000|10000|1|running|Y|b||plain||1|-
 
 // covers: C286
 #[test]
-fn nodes_between_those_asked_for_are_emptied_where_that_makes_room() {
+fn unselected_nodes_are_emptied_if_that_frees_capacity() {
     let (cluster, layout) = described(IN_THE_WAY);
-    let asked: Vec<NodeIdx> = [0, 2].map(NodeIdx).to_vec();
-    let graph = reboot_graph(&cluster, &layout, &asked, false).expect("nodes");
-    let leave = Leave { copies: true, ..Leave::default() };
-    let found = reboot_groups(&cluster, &layout, &graph, leave).expect("as in Ganeti");
-    let nodes: Vec<NodeIdx> = found.groups.into_iter().flat_map(|group| group.nodes).collect();
-    assert_eq!(nodes, asked);
+    let selected: Vec<NodeIdx> = [0, 2].map(NodeIdx).to_vec();
+    let graph = reboot_graph(&cluster, &layout, &selected, false).expect("nodes");
+    let scope = Leave { copies: true, ..Leave::default() };
+    let result = reboot_groups(&cluster, &layout, &graph, scope).expect("as in Ganeti");
+    let nodes: Vec<NodeIdx> = result.groups.into_iter().flat_map(|group| group.nodes).collect();
+    assert_eq!(nodes, selected);
 }
 
 /// After the first node is emptied, the second node can take the third node's small instances but
@@ -185,8 +200,8 @@ fn nothing_leaves_a_node_that_cannot_be_emptied() {
     let (cluster, layout) = described(TOO_LARGE);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let found = reboot_groups(&cluster, &layout, &graph, Leave::default()).expect("one by one");
-    let first = found.groups.iter().find(|group| group.nodes == [nodes[0]]).expect("a, alone");
+    let result = reboot_groups(&cluster, &layout, &graph, Leave::default()).expect("one by one");
+    let first = result.groups.iter().find(|group| group.nodes == [nodes[0]]).expect("a, alone");
     let moved: Vec<usize> = first.moves.iter().map(|(instance, _)| instance.at()).collect();
     assert_eq!(moved, [0]);
 }
@@ -207,15 +222,15 @@ single|4000|10000|1|running|Y|a||plain||1|-
 
 // covers: C286
 #[test]
-fn instances_on_shared_storage_migrate_where_others_may_stay() {
+fn shared_instances_can_migrate_while_local_instances_stay() {
     let (cluster, layout) = described(SHARED);
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let moved = |singles| {
-        let leave = Leave { singles, copies: false };
-        let found = reboot_groups(&cluster, &layout, &graph, leave).expect("there is room");
-        let moves = found.groups.into_iter().flat_map(|group| group.moves);
-        moves.map(|(instance, place)| (instance.at(), place.primary)).collect::<Vec<_>>()
+    let moved = |non_redundant| {
+        let scope = Leave { singles: non_redundant, copies: false };
+        let result = reboot_groups(&cluster, &layout, &graph, scope).expect("all instances fit");
+        let moves = result.groups.into_iter().flat_map(|group| group.moves);
+        moves.map(|(instance, placement)| (instance.at(), placement.primary)).collect::<Vec<_>>()
     };
     assert_eq!(moved(Singles::Shared), [(0, nodes[1])]);
     assert_eq!(moved(Singles::All), [(0, nodes[1]), (1, nodes[1])]);
@@ -228,6 +243,6 @@ fn a_node_is_not_rebooted_if_its_shared_instances_fit_nowhere() {
     let (cluster, layout) = described(&SHARED.replace("b|10240|0|10240", "b|3000|0|3000"));
     let nodes: Vec<NodeIdx> = cluster.nodes().collect();
     let graph = reboot_graph(&cluster, &layout, &nodes, false).expect("nodes");
-    let leave = Leave { singles: Singles::Shared, copies: false };
-    assert_eq!(reboot_groups(&cluster, &layout, &graph, leave), Err(Stuck::Shared));
+    let scope = Leave { singles: Singles::Shared, copies: false };
+    assert_eq!(reboot_groups(&cluster, &layout, &graph, scope), Err(Stuck::Shared));
 }

@@ -133,7 +133,7 @@ pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job 
         disks: [],
         remote_node: name(node),
     };
-    let one = |how: &Move| match *how {
+    let translate = |action: &Move| match *action {
         Move::Failover => vec![migrate(None)],
         Move::FailoverToAny(node) => vec![migrate(Some(node))],
         Move::ReplacePrimary(node) => vec![migrate(None), replace(node), migrate(None)],
@@ -142,7 +142,7 @@ pub fn opcodes(cluster: &Cluster, instance: InstanceIdx, moves: &[Move]) -> Job 
         Move::FailoverAndReplace(node) => vec![migrate(None), replace(node)],
         Move::ReplaceBoth(node, other) => vec![replace(node), migrate(None), replace(other)],
     };
-    moves.iter().flat_map(one).collect()
+    moves.iter().flat_map(translate).collect()
 }
 
 impl Answer {
@@ -150,8 +150,8 @@ impl Answer {
         Self { success: true, info: format!("Request successful: {info}"), result }
     }
 
-    pub(super) fn failure(why: &str) -> Self {
-        let info = format!("Request failed: {why}");
+    pub(super) fn failure(reason: &str) -> Self {
+        let info = format!("Request failed: {reason}");
         Self { success: false, info, result: Answered::Nodes(Vec::new()) }
     }
 
@@ -163,7 +163,8 @@ impl Answer {
             let group = description.groups[group.at()].name.clone();
             (instance(*idx), group, nodes.iter().map(node).collect())
         });
-        let failed = evacuation.failed.iter().map(|(idx, why)| (instance(*idx), why.to_string()));
+        let failed =
+            evacuation.failed.iter().map(|(idx, error)| (instance(*idx), error.to_string()));
         let jobs = evacuation.jobs.iter().map(|(idx, moves)| opcodes(cluster, *idx, moves));
         let n_failed = evacuation.failed.len();
         let n_moved = evacuation.moved.len();

@@ -13,8 +13,8 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
     let mut description = Description::default();
     let mut groups = BTreeMap::new();
     for (uuid, group) in message.object("nodegroups")?.fields() {
-        let what = format!("invalid data for group '{uuid}'");
-        let group = read_group(uuid, &Object::new(&what, group)?)?;
+        let context = format!("invalid data for group '{uuid}'");
+        let group = read_group(uuid, &Object::new(&context, group)?)?;
         once(&mut groups, uuid, GroupIdx::of(description.groups.len()), "group")?;
         description.groups.push(group);
     }
@@ -24,24 +24,24 @@ pub(super) fn read_cluster(message: &Object<'_>) -> Result<Description, JsonErro
     };
     let mut nodes = BTreeMap::new();
     for (name, node) in message.object("nodes")?.fields() {
-        let what = format!("invalid data for node '{name}'");
-        let mut node = read_node(name, &Object::new(&what, node)?, &groups)?;
+        let context = format!("invalid data for node '{name}'");
+        let mut node = read_node(name, &Object::new(&context, node)?, &groups)?;
         node.is_kvm = is_kvm;
         once(&mut nodes, name, NodeIdx::of(description.nodes.len()), "node")?;
         description.nodes.push(node);
     }
     let mut instances = BTreeMap::new();
     for (name, instance) in message.object("instances")?.fields() {
-        let what = format!("invalid data for instance '{name}'");
-        let object = Object::new(&what, instance)?;
+        let context = format!("invalid data for instance '{name}'");
+        let object = Object::new(&context, instance)?;
         let mut instance = read_instance(name, &object)?;
-        let mut places = object.texts("nodes")?.into_iter().map(|node| {
+        let mut instance_nodes = object.texts("nodes")?.into_iter().map(|node| {
             let unknown = || JsonError(format!("Unknown node '{node}' for instance {name}"));
             nodes.get(node.as_str()).copied().ok_or_else(unknown)
         });
-        let none = || JsonError(format!("empty node list for instance {name}"));
-        instance.primary = places.next().ok_or_else(none)??;
-        instance.secondary = places.next().transpose()?;
+        let no_nodes = || JsonError(format!("empty node list for instance {name}"));
+        instance.primary = instance_nodes.next().ok_or_else(no_nodes)??;
+        instance.secondary = instance_nodes.next().transpose()?;
         once(&mut instances, name, (), "instance")?;
         description.instances.push(instance);
     }
@@ -87,23 +87,23 @@ fn read_node(
     let is_drained = node.flag("drained")?;
     // The request has no resource data for nodes that are offline or not VM-capable.
     let size = |key| if is_live { node.size(key) } else { Ok(0.0) };
-    let whole = |key| if is_live { node.whole(key) } else { Ok(0) };
+    let integer = |key| if is_live { node.whole(key) } else { Ok(0) };
     let n_spindles = if exclusive_storage {
-        whole("total_spindles")?
+        integer("total_spindles")?
     } else {
         parameters.count("spindle_count")?
     };
     Ok(Node {
         total_memory_mib: size("total_memory")?,
-        own_memory_mib: whole("reserved_memory")?,
-        free_memory_mib: whole("free_memory")?,
+        own_memory_mib: integer("reserved_memory")?,
+        free_memory_mib: integer("free_memory")?,
         total_disk_mib: size("total_disk")?,
-        free_disk_mib: whole("free_disk")?,
+        free_disk_mib: integer("free_disk")?,
         n_cpus: size("total_cpus")?,
-        n_own_cpus: whole("reserved_cpus")?,
+        n_own_cpus: integer("reserved_cpus")?,
         is_offline: !is_live || is_drained,
         n_spindles,
-        n_free_spindles: whole("free_spindles")?,
+        n_free_spindles: integer("free_spindles")?,
         exclusive_storage,
         tags: if node.find("tags").is_some() { node.texts("tags")? } else { Vec::new() },
         ..Node::unknown(name, group)
@@ -114,8 +114,8 @@ fn read_node(
 pub(super) fn read_instance(name: &str, instance: &Object<'_>) -> Result<Instance, JsonError> {
     let mut disks = Vec::new();
     for disk in instance.list("disks")? {
-        let what = format!("invalid data for instance '{name}'");
-        let disk = Object::new(&what, disk)?;
+        let context = format!("invalid data for instance '{name}'");
+        let disk = Object::new(&context, disk)?;
         let n_spindles = match disk.find("spindles") {
             None | Some(Json::Null) => None,
             Some(_) => Some(disk.count("spindles")?),
@@ -124,8 +124,8 @@ pub(super) fn read_instance(name: &str, instance: &Object<'_>) -> Result<Instanc
     }
     let mut networks = Vec::new();
     for nic in instance.list("nics")? {
-        let what = format!("invalid NIC of instance '{name}'");
-        networks.extend(Object::new(&what, nic)?.text_or_none("network")?.map(str::to_owned));
+        let context = format!("invalid NIC of instance '{name}'");
+        networks.extend(Object::new(&context, nic)?.text_or_none("network")?.map(str::to_owned));
     }
     let status = match instance.text_or_none("admin_state")? {
         Some("down") => InstanceStatus::AdminDown,

@@ -33,9 +33,10 @@ fn read_request(request: &Object<'_>, description: &Description) -> Result<Reque
     match request.text("type")? {
         "allocate" => Ok(Request::Allocate(Box::new(read_new(request, request)?))),
         "multi-allocate" => {
-            let new = |new| read_new(&Object::new("invalid request dict", new)?, request);
-            let all = request.list("instances")?.iter().map(new);
-            Ok(Request::MultiAllocate(all.collect::<Result<_, _>>()?))
+            let read_entry =
+                |entry| read_new(&Object::new("invalid request dict", entry)?, request);
+            let instances = request.list("instances")?.iter().map(read_entry);
+            Ok(Request::MultiAllocate(instances.collect::<Result<_, _>>()?))
         }
         "allocate-secondary" => Ok(Request::AllocateSecondary(instance(request.text("name")?)?)),
         "relocate" => {
@@ -70,23 +71,23 @@ fn read_request(request: &Object<'_>, description: &Description) -> Result<Reque
 }
 
 /// Parses an instance to allocate. Its group comes from the enclosing `request`.
-fn read_new(new: &Object<'_>, request: &Object<'_>) -> Result<NewInstance, JsonError> {
-    let name = new.text("name")?;
-    let n_nodes = match new.whole("required_nodes")? {
+fn read_new(object: &Object<'_>, request: &Object<'_>) -> Result<NewInstance, JsonError> {
+    let name = object.text("name")?;
+    let n_nodes = match object.whole("required_nodes")? {
         1 => 1,
         2 => 2,
         _ => {
             let problem = "Unsupported number of nodes, only one or two supported";
-            return Err(new.wrong("required_nodes", problem));
+            return Err(object.wrong("required_nodes", problem));
         }
     };
-    let restrict_to = match new.find("restrict-to-nodes") {
+    let restrict_to = match object.find("restrict-to-nodes") {
         None | Some(Json::Null) => None,
-        Some(_) => Some(new.texts("restrict-to-nodes")?),
+        Some(_) => Some(object.texts("restrict-to-nodes")?),
     };
-    let what = format!("invalid data for instance '{name}'");
+    let context = format!("invalid data for instance '{name}'");
     Ok(NewInstance {
-        instance: read_instance(name, &new.called(&what))?,
+        instance: read_instance(name, &object.called(&context))?,
         n_nodes,
         group: request.text_or_none("group_name")?.map(str::to_owned),
         restrict_to,

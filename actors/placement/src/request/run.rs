@@ -17,20 +17,23 @@ pub fn run(
     request: &Request,
     options: &AllocateOptions,
 ) -> Answer {
-    let mut desk = Desk { cluster, layout, options };
+    let mut context = Desk { cluster, layout, options };
     let answer = match request {
-        Request::Allocate(new) => desk.allocate(new),
-        Request::MultiAllocate(all) => desk.allocate_all(all),
-        Request::AllocateSecondary(instance) => desk.allocate_secondary(*instance),
-        Request::Relocate { instance, n_nodes, from } => desk.relocate(*instance, *n_nodes, from),
+        Request::Allocate(new_instance) => context.allocate(new_instance),
+        Request::MultiAllocate(instances) => context.allocate_all(instances),
+        Request::AllocateSecondary(instance) => context.allocate_secondary(*instance),
+        Request::Relocate { instance, n_nodes, from } => {
+            context.relocate(*instance, *n_nodes, from)
+        }
         Request::NodeEvacuate { instances, mode } => {
             let force = options.ignore_soft_errors;
-            let evacuation = evacuate(desk.cluster, desk.layout, instances, *mode, force);
-            Ok(Answer::moved(desk.cluster, &evacuation))
+            let evacuation = evacuate(context.cluster, context.layout, instances, *mode, force);
+            Ok(Answer::moved(context.cluster, &evacuation))
         }
         Request::ChangeGroup { instances, groups } => {
-            let evacuation = change_group(desk.cluster, desk.layout, instances, groups, options);
-            Ok(Answer::moved(desk.cluster, &evacuation))
+            let evacuation =
+                change_group(context.cluster, context.layout, instances, groups, options);
+            Ok(Answer::moved(context.cluster, &evacuation))
         }
     };
     answer.unwrap_or_else(|failure| Answer::failure(&failure.to_string()))
@@ -63,47 +66,52 @@ struct Desk<'a> {
 }
 
 impl Desk<'_> {
-    fn names(&self, place: Place) -> Vec<String> {
+    fn names(&self, placement: Place) -> Vec<String> {
         let name = |node: NodeIdx| self.cluster.description.node(node).name.clone();
-        place.nodes().map(name).collect()
+        placement.nodes().map(name).collect()
     }
 
     /// Allocates one instance and applies its placement to the layout.
-    fn place(&mut self, new: &NewInstance, dedicated: bool) -> Result<Allocated, AllocateError> {
-        let instance = self.cluster.add_instance(new.instance.clone());
-        let wanted = Wanted { instance, n_nodes: new.n_nodes, group: new.group.clone() };
+    fn place(
+        &mut self,
+        new_instance: &NewInstance,
+        dedicated: bool,
+    ) -> Result<Allocated, AllocateError> {
+        let instance = self.cluster.add_instance(new_instance.instance.clone());
+        let request =
+            Wanted { instance, n_nodes: new_instance.n_nodes, group: new_instance.group.clone() };
         let mut options = self.options.clone();
-        options.restrict_to = options.restrict_to.or_else(|| new.restrict_to.clone());
+        options.restrict_to = options.restrict_to.or_else(|| new_instance.restrict_to.clone());
         let cluster = &*self.cluster;
         let layout = &*self.layout;
-        let allocated = if dedicated {
-            wanted.allocate_dedicated(cluster, layout, &options)
+        let allocation = if dedicated {
+            request.allocate_dedicated(cluster, layout, &options)
         } else {
-            wanted.allocate(cluster, layout, &options)
+            request.allocate(cluster, layout, &options)
         };
-        match allocated.as_ref().map(|allocated| &allocated.change) {
+        match allocation.as_ref().map(|allocation| &allocation.change) {
             Ok(Some(change)) => self.layout.make(self.cluster, change),
             _ => self.cluster.remove_last_instance(),
         }
-        allocated
+        allocation
     }
 
-    fn allocate(&mut self, new: &NewInstance) -> Result<Answer, RequestFailure> {
-        let dedicated = is_dedicated(self.cluster, new.group.as_deref());
-        let Allocated { change, log } = self.place(new, dedicated)?;
+    fn allocate(&mut self, new_instance: &NewInstance) -> Result<Answer, RequestFailure> {
+        let dedicated = is_dedicated(self.cluster, new_instance.group.as_deref());
+        let Allocated { change, log } = self.place(new_instance, dedicated)?;
         let info = log.join(", ");
-        let place = change.ok_or(AllocateError::NoPlace { log })?.place;
-        Ok(Answer::success(&info, Answered::Nodes(self.names(place))))
+        let placement = change.ok_or(AllocateError::NoPlace { log })?.place;
+        Ok(Answer::success(&info, Answered::Nodes(self.names(placement))))
     }
 
-    fn allocate_all(&mut self, all: &[NewInstance]) -> Result<Answer, RequestFailure> {
-        let group = all.first().and_then(|new| new.group.as_deref());
+    fn allocate_all(&mut self, instances: &[NewInstance]) -> Result<Answer, RequestFailure> {
+        let group = instances.first().and_then(|new_instance| new_instance.group.as_deref());
         let dedicated = is_dedicated(self.cluster, group);
         let mut placed = Vec::new();
         let mut failed = Vec::new();
-        for new in all {
-            let name = new.instance.name.clone();
-            let Allocated { change, log } = self.place(new, dedicated)?;
+        for new_instance in instances {
+            let name = new_instance.instance.name.clone();
+            let Allocated { change, log } = self.place(new_instance, dedicated)?;
             match change {
                 Some(change) => placed.push((name, self.names(change.place))),
                 None => failed.push((name, log.join(", "))),
@@ -138,24 +146,24 @@ impl Desk<'_> {
         }
         let old = self.layout.place(instance);
         let template = self.cluster.description.instance(instance).template;
-        let (role, left, mode) = match (template.mirroring(), old.secondary) {
+        let (role, source, mode) = match (template.mirroring(), old.secondary) {
             (Mirroring::None, _) => return Err(RequestFailure::NotMirrored),
             (Mirroring::Internal, Some(node)) => ("secondary", node, EvacuateMode::Secondary),
             (Mirroring::Internal, None) => return Err(RequestFailure::NoSecondary),
             (Mirroring::External, _) => ("primary", old.primary, EvacuateMode::Primary),
         };
-        if from != [left] {
+        if from != [source] {
             let name = |node: NodeIdx| self.cluster.description.node(node).name.clone();
             let excluded = from.iter().copied().map(name).collect();
-            return Err(RequestFailure::WrongNodes { role, own: name(left), excluded });
+            return Err(RequestFailure::WrongNodes { role, own: name(source), excluded });
         }
         let force = self.options.ignore_soft_errors;
         let mut evacuation = evacuate(self.cluster, self.layout, &[instance], mode, force);
-        if let Some((_, why)) = evacuation.failed.pop() {
-            return Err(why.into());
+        if let Some((_, error)) = evacuation.failed.pop() {
+            return Err(error.into());
         }
-        let place = self.layout.place(instance);
-        let found = self.names(place).pop();
-        Ok(Answer::success("success", Answered::Nodes(found.into_iter().collect())))
+        let placement = self.layout.place(instance);
+        let new_node = self.names(placement).pop();
+        Ok(Answer::success("success", Answered::Nodes(new_node.into_iter().collect())))
     }
 }

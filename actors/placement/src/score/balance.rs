@@ -86,9 +86,9 @@ impl Balance {
         if demand.exclusion_tags.is_empty() {
             return 0;
         }
-        let seen = |node: &NodeIdx| self.counts(*node);
-        let from = from.filter(seen);
-        let to = Some(to).filter(seen);
+        let is_scored = |node: &NodeIdx| self.counts(*node);
+        let from = from.filter(is_scored);
+        let to = Some(to).filter(is_scored);
         let capacity = |node| cluster.capacity(node);
         self.pairs.change(from.map(capacity), to.map(capacity), demand)
     }
@@ -148,7 +148,7 @@ impl Balance {
                 self.rows[row] = lanes_of(capacity, &load);
             }
         }
-        let from = layout.places.get(change.instance.at()).map(|place| place.primary);
+        let from = layout.places.get(change.instance.at()).map(|placement| placement.primary);
         let demand = cluster.demand(change.instance);
         let surplus = self.new_pairs(cluster, from, change.place.primary, demand);
         let score = self.score_with(surplus);
@@ -196,10 +196,10 @@ impl Balance {
         to: NodeIdx,
     ) {
         let demand = cluster.demand(instance);
-        if let Some(place) = layout.places.get(instance.at())
-            && self.counts(place.primary)
+        if let Some(placement) = layout.places.get(instance.at())
+            && self.counts(placement.primary)
         {
-            self.pairs.remove(cluster.capacity(place.primary), demand);
+            self.pairs.remove(cluster.capacity(placement.primary), demand);
         }
         if self.counts(to) {
             self.pairs.add(cluster.capacity(to), demand);

@@ -15,7 +15,7 @@ pub fn n1_optimum(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 
     if nodes.len() < 2 || without_largest <= 0.0 {
         return 0.0;
     }
-    let kept: i64 = nodes.iter().map(|&node| layout.kept_memory_mib(node)).sum();
-    let kept = fraction(kept);
-    RESERVED_TOTAL_WEIGHT * (kept / without_largest - kept / total)
+    let peer_memory: i64 = nodes.iter().map(|&node| layout.kept_memory_mib(node)).sum();
+    let peer_memory = fraction(peer_memory);
+    RESERVED_TOTAL_WEIGHT * (peer_memory / without_largest - peer_memory / total)
 }

@@ -5,6 +5,13 @@ use super::outlook::{Outlook, Part};
 use crate::cluster::{Capacity, Demand, fraction};
 use crate::index::NodeIdx;
 
+/// A node together with its capacity, which saves repeated lookups in the inner loops.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeRef<'a> {
+    pub(crate) idx: NodeIdx,
+    pub(crate) capacity: &'a Capacity,
+}
+
 /// An instance's contribution to each lane, independent of the node's load.
 #[derive(Clone, Debug)]
 pub(crate) struct Footprint {
@@ -22,22 +29,22 @@ impl Footprint {
     #[inline]
     pub(crate) fn copy<const N: usize>(
         &self,
-        outlook: &Outlook<'_>,
-        (node, capacity): (NodeIdx, &Capacity),
-        comes: bool,
+        estimator: &Outlook<'_>,
+        node: NodeRef<'_>,
+        is_added: bool,
     ) -> Part<N> {
-        part(outlook, (node, capacity), 0, self.copies(capacity), comes)
+        part(estimator, node, 0, self.copies(node.capacity), is_added)
     }
 
     /// The change in the guest half of the score if the guest is added to or removed from a node.
     #[inline]
     pub(crate) fn guest<const N: usize>(
         &self,
-        outlook: &Outlook<'_>,
-        at: (NodeIdx, &Capacity),
-        comes: bool,
+        estimator: &Outlook<'_>,
+        node: NodeRef<'_>,
+        is_added: bool,
     ) -> Part<N> {
-        part(outlook, at, GUESTS, &self.usual, comes)
+        part(estimator, node, GUESTS, &self.usual, is_added)
     }
 }
 
@@ -54,7 +61,7 @@ pub(crate) struct Estimate {
 /// The `N` lanes that start at index `half`.
 #[inline]
 fn first<const N: usize>(lanes: &Lanes, half: usize) -> [f64; N] {
-    std::array::from_fn(|at| lanes[half + at])
+    std::array::from_fn(|index| lanes[half + index])
 }
 
 impl Footprint {
@@ -62,25 +69,25 @@ impl Footprint {
     #[inline]
     pub(crate) fn estimate<const N: usize>(
         &self,
-        outlook: &Outlook<'_>,
-        (node, capacity): (NodeIdx, &Capacity),
-        kept_mib: f64,
-        comes: bool,
+        estimator: &Outlook<'_>,
+        node: NodeRef<'_>,
+        failover_mib: f64,
+        is_added: bool,
     ) -> Estimate {
-        let Some(old) = outlook.balance().lanes(node) else {
+        let capacity = node.capacity;
+        let Some(old) = estimator.balance().lanes(node.idx) else {
             return Estimate { copy: 0.0, guest: 0.0 };
         };
-        let kept = kept_mib * capacity.units[RESERVED];
-        let at = (old, capacity);
-        let (sign, reserved) = if comes {
-            (1.0, (kept - old[RESERVED]).max(0.0))
+        let failover_ratio = failover_mib * capacity.units[RESERVED];
+        let (sign, reserved) = if is_added {
+            (1.0, (failover_ratio - old[RESERVED]).max(0.0))
         } else {
-            (-1.0, -kept.min(old[RESERVED]))
+            (-1.0, -failover_ratio.min(old[RESERVED]))
         };
-        let of_disks = rise::<N>(outlook, at, self.copies(capacity), 0, sign);
+        let disk_rise = rise::<N>(estimator, old, capacity, self.copies(capacity), 0, sign);
         Estimate {
-            copy: of_disks + rise_by_reserved(outlook, old, reserved),
-            guest: rise::<N>(outlook, at, &self.usual, GUESTS, sign),
+            copy: disk_rise + rise_by_reserved(estimator, old, reserved),
+            guest: rise::<N>(estimator, old, capacity, &self.usual, GUESTS, sign),
         }
     }
 
@@ -91,43 +98,47 @@ impl Footprint {
 }
 
 #[inline]
-fn rise_by_reserved(outlook: &Outlook<'_>, old: &Lanes, more: f64) -> f64 {
-    let slope = outlook.moments.slopes[RESERVED];
-    slope * outlook.square(RESERVED, old, more) + RESERVED_TOTAL_WEIGHT * more
+fn rise_by_reserved(estimator: &Outlook<'_>, old: &Lanes, delta: f64) -> f64 {
+    let slope = estimator.moments.slopes[RESERVED];
+    slope * estimator.square(RESERVED, old, delta) + RESERVED_TOTAL_WEIGHT * delta
 }
 
 #[inline]
 fn rise<const N: usize>(
-    outlook: &Outlook<'_>,
-    (old, capacity): (&Lanes, &Capacity),
+    estimator: &Outlook<'_>,
+    old: &Lanes,
+    capacity: &Capacity,
     lanes: &Lanes,
     half: usize,
     sign: f64,
 ) -> f64 {
-    let (lanes, units): ([f64; N], [f64; N]) = (first(lanes, half), first(&capacity.units, half));
-    let (old, means): ([f64; N], [f64; N]) =
-        (first(old, half), first(&outlook.moments.means, half));
-    let slopes: [f64; N] = first(&outlook.moments.slopes, half);
+    let lanes: [f64; N] = first(lanes, half);
+    let units: [f64; N] = first(&capacity.units, half);
+    let old: [f64; N] = first(old, half);
+    let means: [f64; N] = first(&estimator.moments.means, half);
+    let slopes: [f64; N] = first(&estimator.moments.slopes, half);
     let mut terms = [0.0; N];
-    for at in 0..N {
-        let more = sign * lanes[at] * units[at];
-        terms[at] = slopes[at] * (more * (more + 2.0 * (old[at] - means[at])));
+    for index in 0..N {
+        let delta = sign * lanes[index] * units[index];
+        terms[index] = slopes[index] * (delta * (delta + 2.0 * (old[index] - means[index])));
     }
-    terms.chunks_exact(4).map(|four| (four[0] + four[1]) + (four[2] + four[3])).sum()
+    terms.chunks_exact(4).map(|chunk| (chunk[0] + chunk[1]) + (chunk[2] + chunk[3])).sum()
 }
 
 #[inline]
 fn part<const N: usize>(
-    outlook: &Outlook<'_>,
-    (node, capacity): (NodeIdx, &Capacity),
+    estimator: &Outlook<'_>,
+    node: NodeRef<'_>,
     half: usize,
     lanes: &Lanes,
-    comes: bool,
+    is_added: bool,
 ) -> Part<N> {
-    let Some(old) = outlook.balance().lanes(node) else { return Part::NONE };
-    let sign = if comes { 1.0 } else { -1.0 };
-    let more = std::array::from_fn(|at| sign * lanes[half + at] * capacity.units[half + at]);
-    outlook.part(half, old, &more)
+    let capacity = node.capacity;
+    let Some(old) = estimator.balance().lanes(node.idx) else { return Part::NONE };
+    let sign = if is_added { 1.0 } else { -1.0 };
+    let delta =
+        std::array::from_fn(|index| sign * lanes[half + index] * capacity.units[half + index]);
+    estimator.part(half, old, &delta)
 }
 
 impl<const N: usize> Part<N> {
@@ -135,14 +146,14 @@ impl<const N: usize> Part<N> {
     #[inline]
     pub(crate) fn with_reserved(
         mut self,
-        outlook: &Outlook<'_>,
-        (node, capacity): (NodeIdx, &Capacity),
+        estimator: &Outlook<'_>,
+        node: NodeRef<'_>,
         reserved_mib: i64,
     ) -> Self {
-        let Some(old) = outlook.balance().lanes(node) else { return self };
-        let more = fraction(reserved_mib) * capacity.units[RESERVED] - old[RESERVED];
-        self.sums[RESERVED] += more;
-        self.squares[RESERVED] += outlook.square(RESERVED, old, more);
+        let Some(old) = estimator.balance().lanes(node.idx) else { return self };
+        let delta = fraction(reserved_mib) * node.capacity.units[RESERVED] - old[RESERVED];
+        self.sums[RESERVED] += delta;
+        self.squares[RESERVED] += estimator.square(RESERVED, old, delta);
         self
     }
 }

@@ -52,13 +52,13 @@ impl Counted {
         let mut heap: BinaryHeap<Reverse<i64>> = self.fixed.iter().copied().map(Reverse).collect();
         let mut sum: i128 = self.fixed.iter().map(|&n| i128::from(n)).sum();
         let mut squares: i128 = self.fixed.iter().map(|&n| i128::from(n) * i128::from(n)).sum();
-        let mut least = f64::INFINITY;
+        let mut lowest = f64::INFINITY;
         for n_placed in 0..=self.n_free + self.n_stranded {
             if n_placed >= self.n_free {
-                let left = fraction(self.n_free + self.n_stranded - n_placed);
+                let n_remaining = fraction(self.n_free + self.n_stranded - n_placed);
                 let spread = whole_sum(n_nodes * squares - sum * sum);
                 let deviation = spread.sqrt() / whole_sum(n_nodes);
-                least = least.min(weight * deviation + stranded_weight * left);
+                lowest = lowest.min(weight * deviation + stranded_weight * n_remaining);
             }
             // Put the next instance on the node that has the fewest.
             let Some(Reverse(n)) = heap.pop() else { break };
@@ -66,7 +66,7 @@ impl Counted {
             sum = sum + 1;
             squares = squares + 2 * i128::from(n) + 1;
         }
-        least
+        lowest
     }
 }
 
@@ -94,37 +94,38 @@ impl<'a> Census<'a> {
     fn of(cluster: &'a Cluster, layout: &Layout, nodes: &[NodeIdx]) -> Self {
         let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
         let online: Vec<NodeIdx> = nodes.iter().copied().filter(is_online).collect();
-        let counted = || Counted::new(online.len());
-        let mut census = Self {
+        let new_counts = || Counted::new(online.len());
+        let mut totals = Self {
             cluster,
             n_nodes: nodes.len(),
-            primaries: counted(),
-            copies: counted(),
+            primaries: new_counts(),
+            copies: new_counts(),
             kept: Vec::new(),
             n_secondaries: 0,
             utilisation: None,
             faults: 0.0,
             online,
         };
-        let all = || {
+        let instances = || {
             nodes.iter().flat_map(|&node| layout.primaries(node).chain(layout.secondaries(node)))
         };
-        let first = all().next().map(|instance| cluster.demand(instance).utilisation);
-        let are_equal = all().all(|instance| Some(cluster.demand(instance).utilisation) == first);
-        census.utilisation = first.filter(|_| are_equal && !cluster.has_cpu_loads());
+        let first = instances().next().map(|instance| cluster.demand(instance).utilisation);
+        let are_equal =
+            instances().all(|instance| Some(cluster.demand(instance).utilisation) == first);
+        totals.utilisation = first.filter(|_| are_equal && !cluster.has_cpu_loads());
         let mut row = 0;
         for &node in nodes {
-            let here = (!cluster.capacity(node).is_offline).then_some(row);
-            row += usize::from(here.is_some());
+            let node_row = (!cluster.capacity(node).is_offline).then_some(row);
+            row += usize::from(node_row.is_some());
             for instance in layout.primaries(node) {
-                census.add_primary(instance, here);
+                totals.add_primary(instance, node_row);
             }
             for instance in layout.secondaries(node) {
-                census.add_secondary(layout, instance, here);
+                totals.add_secondary(layout, instance, node_row);
             }
         }
-        census.kept.sort_unstable_by_key(|&memory| Reverse(memory));
-        census
+        totals.kept.sort_unstable_by_key(|&memory| Reverse(memory));
+        totals
     }
 
     fn add_primary(&mut self, instance: InstanceIdx, row: Option<usize>) {
@@ -154,13 +155,13 @@ impl<'a> Census<'a> {
     fn reserved(&self, unevenness: f64, memories: &[f64]) -> f64 {
         let n_nodes = fraction(memories.len() as i64);
         let share = fraction(self.n_secondaries) / n_nodes;
-        let part = |(at, memory): (usize, &f64)| {
+        let part = |(index, memory): (usize, &f64)| {
             // By the Cauchy-Schwarz inequality, the earlier nodes hold at most `n_before` replicas,
             // so the next replica is on this node or a later one.
-            let at = fraction(at as i64);
-            let n_before = at * share + unevenness * (at * (n_nodes - at)).sqrt();
+            let index = fraction(index as i64);
+            let n_before = index * share + unevenness * (index * (n_nodes - index)).sqrt();
             let next = usize::try_from(whole(n_before + 1e-6)).unwrap_or(usize::MAX);
-            self.kept.get(next).map_or(0.0, |&kept| fraction(kept) / memory)
+            self.kept.get(next).map_or(0.0, |&failover_memory| fraction(failover_memory) / memory)
         };
         memories.iter().enumerate().map(part).sum()
     }
@@ -172,54 +173,61 @@ impl<'a> Census<'a> {
         memories.sort_by(|a, b| b.total_cmp(a));
         let Some(&largest) = memories.first().filter(|largest| **largest > 0.0) else { return 0.0 };
         let n_peers = fraction(self.n_nodes as i64 - 1).max(1.0);
-        let kept = fraction(self.kept.iter().sum());
-        let at_least = RESERVED_TOTAL_WEIGHT * kept / n_peers / largest;
+        let failover_memory = fraction(self.kept.iter().sum());
+        let reserve_bound = RESERVED_TOTAL_WEIGHT * failover_memory / n_peers / largest;
         let Some([cpu, memory, disk, network]) = self.utilisation else {
             let most_uneven = fraction(self.n_secondaries);
-            return at_least.max(RESERVED_TOTAL_WEIGHT * self.reserved(most_uneven, &memories));
+            return reserve_bound
+                .max(RESERVED_TOTAL_WEIGHT * self.reserved(most_uneven, &memories));
         };
         let weights = (cpu + memory + network, disk);
         let primaries = self.primaries.least(weights.0, OFFLINE_PRIMARY);
-        let copies = self.copies.least(weights.1, OFFLINE);
-        let even = primaries + copies;
+        let replicas = self.copies.least(weights.1, OFFLINE);
+        let even = primaries + replicas;
         if self.copies.n_stranded > 0 || weights.0 < weights.1 || weights.1 <= 0.0 {
-            return even + at_least;
+            return even + reserve_bound;
         }
         // The deviation of secondaries is at most that of primaries plus that of all replicas.
-        let free = primaries / weights.0 + copies / weights.1;
-        let mut least = f64::INFINITY;
+        let free = primaries / weights.0 + replicas / weights.1;
+        let mut lowest = f64::INFINITY;
         let mut unevenness = 0.0;
         loop {
-            let numbers = even + weights.1 * (unevenness - free).max(0.0);
-            if numbers + at_least >= least {
-                return least;
+            let count_bound = even + weights.1 * (unevenness - free).max(0.0);
+            if count_bound + reserve_bound >= lowest {
+                return lowest;
             }
             unevenness += UNEVENNESS_STEP;
             let reserved = RESERVED_TOTAL_WEIGHT * self.reserved(unevenness, &memories);
-            least = least.min(numbers + reserved.max(at_least));
+            lowest = lowest.min(count_bound + reserved.max(reserve_bound));
         }
     }
 
     /// A lower bound on the penalties for exclusion tags and failure domains.
     fn misplaced(&self, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
         let capacity = |node: &NodeIdx| self.cluster.capacity(*node);
-        let mut n_with: BTreeMap<u32, i64> = BTreeMap::new();
+        let mut n_with_tag: BTreeMap<u32, i64> = BTreeMap::new();
         let mut unmet: BTreeMap<&[u32], i64> = BTreeMap::new();
         let mut misplacement = 0;
         for &node in &self.online {
             for instance in layout.primaries(node) {
                 let demand = self.cluster.demand(instance);
-                demand.exclusion_tags.iter().for_each(|tag| *n_with.entry(*tag).or_default() += 1);
+                for tag in &demand.exclusion_tags {
+                    *n_with_tag.entry(*tag).or_default() += 1;
+                }
                 if demand.desired_locations.is_empty() {
                     continue;
                 }
                 misplacement += *unmet.entry(&demand.desired_locations).or_insert_with(|| {
                     let met = |node| {
-                        let here = &capacity(node).locations;
-                        demand.desired_locations.iter().filter(|tag| here.contains(tag)).count()
+                        let node_locations = &capacity(node).locations;
+                        demand
+                            .desired_locations
+                            .iter()
+                            .filter(|tag| node_locations.contains(tag))
+                            .count()
                     };
-                    let most = self.online.iter().map(met).max().unwrap_or_default();
-                    (demand.desired_locations.len() - most) as i64
+                    let n_met_max = self.online.iter().map(met).max().unwrap_or_default();
+                    (demand.desired_locations.len() - n_met_max) as i64
                 });
             }
         }
@@ -227,22 +235,22 @@ impl<'a> Census<'a> {
             self.online.iter().flat_map(|node| capacity(node).locations.iter().copied()).collect();
         locations.sort_unstable();
         locations.dedup();
-        let all_have = nodes.iter().all(|node| !capacity(node).locations.is_empty());
-        let n_locations = if all_have { locations.len() as i64 } else { i64::MAX };
-        let beyond = |n_places: i64| {
-            n_with.values().map(|&n| n.saturating_sub(n_places).max(0)).sum::<i64>()
+        let all_have_locations = nodes.iter().all(|node| !capacity(node).locations.is_empty());
+        let n_locations = if all_have_locations { locations.len() as i64 } else { i64::MAX };
+        let surplus = |n_slots: i64| {
+            n_with_tag.values().map(|&n| n.saturating_sub(n_slots).max(0)).sum::<i64>()
         };
-        let n_conflicts = beyond(self.online.len() as i64);
-        fraction(misplacement) + CONFLICT * fraction(n_conflicts) + fraction(beyond(n_locations))
+        let n_conflicts = surplus(self.online.len() as i64);
+        fraction(misplacement) + CONFLICT * fraction(n_conflicts) + fraction(surplus(n_locations))
     }
 }
 
 /// A lower bound on the score of `nodes` after any moves within their group.
 #[must_use]
 pub fn least_score(cluster: &Cluster, layout: &Layout, nodes: &[NodeIdx]) -> f64 {
-    let census = Census::of(cluster, layout, nodes);
-    if census.online.is_empty() {
+    let totals = Census::of(cluster, layout, nodes);
+    if totals.online.is_empty() {
         return 0.0;
     }
-    census.faults + census.spread() + census.misplaced(layout, nodes)
+    totals.faults + totals.spread() + totals.misplaced(layout, nodes)
 }

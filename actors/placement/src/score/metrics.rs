@@ -94,12 +94,12 @@ pub(crate) type Lanes = [f64; LANES];
 /// The weight of each lane's standard deviation.
 pub(super) const WEIGHTS: Lanes = {
     let mut weights = [0.0; LANES];
-    let mut at = 0;
-    while at < N_METRICS {
-        if let Kind::Deviation(lane) = METRICS[at].kind {
-            weights[lane] = METRICS[at].weight;
+    let mut index = 0;
+    while index < N_METRICS {
+        if let Kind::Deviation(lane) = METRICS[index].kind {
+            weights[lane] = METRICS[index].weight;
         }
-        at += 1;
+        index += 1;
     }
     weights
 };
@@ -114,12 +114,12 @@ pub(super) const PLAIN_WEIGHTS: Lanes = {
         (NETWORK_LOAD, CPU_LOAD),
         (PLANNED_VCPUS, VCPUS),
     ];
-    let mut at = 0;
-    while at < same.len() {
-        let (lane, first) = same[at];
+    let mut index = 0;
+    while index < same.len() {
+        let (lane, first) = same[index];
         weights[first] += weights[lane];
         weights[lane] = 0.0;
-        at += 1;
+        index += 1;
     }
     weights
 };
@@ -200,7 +200,9 @@ pub(crate) fn units(capacity: &Capacity) -> Lanes {
         ([MEMORY_LOAD, NETWORK_LOAD], 1.0),
         ([RESERVED, RESERVED], memory),
     ] {
-        lanes.into_iter().for_each(|lane| units[lane] = unit);
+        for lane in lanes {
+            units[lane] = unit;
+        }
     }
     units
 }
@@ -209,10 +211,12 @@ pub(crate) fn units(capacity: &Capacity) -> Lanes {
 /// half is for its disks and the second for its guest. Reserved memory is not included.
 pub(super) fn footprint(demand: &Demand, exclusive_storage: bool) -> Lanes {
     let mut lanes = [0.0; LANES];
-    let (disk, spindles) = match exclusive_storage {
-        true => (demand.n_spindles.unwrap_or_default(), 0),
-        false if demand.is_local => (demand.disk_mib, demand.spindle_use),
-        false => (0, 0),
+    let (disk, spindles) = if exclusive_storage {
+        (demand.n_spindles.unwrap_or_default(), 0)
+    } else if demand.is_local {
+        (demand.disk_mib, demand.spindle_use)
+    } else {
+        (0, 0)
     };
     lanes[PLANNED_DISK] = -fraction(disk);
     lanes[PLANNED_SPINDLES] = fraction(spindles);
@@ -282,7 +286,7 @@ impl Counts {
 pub(super) fn values(
     counts: Counts,
     deviations: &Lanes,
-    n_pairs: i64,
+    exclusion_surplus: i64,
     reserved: f64,
 ) -> [f64; N_METRICS] {
     let mut values = METRICS.map(|metric| match metric.kind {
@@ -295,11 +299,11 @@ pub(super) fn values(
         counts.n_offline_primaries,
         counts.n_conflicts,
         counts.misplacement,
-        n_pairs,
+        exclusion_surplus,
     ];
-    let places = (0..N_METRICS).filter(|&at| METRICS[at].kind == Kind::Sum);
-    for (at, sum) in places.zip(sums) {
-        values[at] = fraction(sum);
+    let sum_indices = (0..N_METRICS).filter(|&index| METRICS[index].kind == Kind::Sum);
+    for (index, sum) in sum_indices.zip(sums) {
+        values[index] = fraction(sum);
     }
     values[N_METRICS - 1] = reserved;
     values

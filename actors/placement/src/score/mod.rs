@@ -20,7 +20,7 @@ mod tests;
 
 pub use balance::Balance;
 pub use bound::n1_optimum;
-pub(crate) use footprint::{Estimate, Footprint};
+pub(crate) use footprint::{Estimate, Footprint, NodeRef};
 pub use least::least_score;
 pub(crate) use metrics::{ALL, Lanes, PLAIN, free_disk, free_memory, units};
 pub use metrics::{METRICS, Metric, N_METRICS};

@@ -89,9 +89,10 @@ impl Moments {
 impl<'a> Outlook<'a> {
     pub(crate) fn new(balance: &'a Balance, moments: &'a Moments) -> Self {
         let n_nodes = fraction(balance.rows.len() as i64);
-        let faults = balance.counts.weighted() + balance.pairs.surplus();
-        let faults = fraction(faults) + RESERVED_TOTAL_WEIGHT * moments.means[RESERVED] * n_nodes;
-        Self { balance, moments, share: 1.0 / n_nodes, faults }
+        let total_penalty = balance.counts.weighted() + balance.pairs.surplus();
+        let total_penalty =
+            fraction(total_penalty) + RESERVED_TOTAL_WEIGHT * moments.means[RESERVED] * n_nodes;
+        Self { balance, moments, share: 1.0 / n_nodes, faults: total_penalty }
     }
 
     /// The score without any change.
@@ -118,14 +119,14 @@ impl<'a> Outlook<'a> {
         layout: &Layout,
         change: &Change,
     ) -> f64 {
-        let mut shifts = [Shift::<N>::NONE; 4];
-        for (shift, (node, load)) in shifts.iter_mut().zip(change.loads()) {
-            *shift = self.shift(cluster, node, layout.load(node), &load);
+        let mut deltas = [Shift::<N>::NONE; 4];
+        for (delta, (node, load)) in deltas.iter_mut().zip(change.loads()) {
+            *delta = self.shift(cluster, node, layout.load(node), &load);
         }
-        let from = layout.places.get(change.instance.at()).map(|place| place.primary);
+        let from = layout.places.get(change.instance.at()).map(|placement| placement.primary);
         let demand = cluster.demand(change.instance);
-        let new_pairs = self.balance.new_pairs(cluster, from, change.place.primary, demand);
-        self.score(&shifts.each_ref(), new_pairs)
+        let exclusion_delta = self.balance.new_pairs(cluster, from, change.place.primary, demand);
+        self.score(&deltas.each_ref(), exclusion_delta)
     }
 
     /// The effect of changing a node's load from `old` to `new`.
@@ -137,13 +138,20 @@ impl<'a> Outlook<'a> {
         new: &Load,
     ) -> Shift<N> {
         let capacity = cluster.capacity(node);
-        let n_faults = self.new_faults(capacity, node, old, new);
-        let Some(row) = self.balance.row(node) else { return Shift { n_faults, ..Shift::NONE } };
+        let penalty = self.new_faults(capacity, node, old, new);
+        let Some(row) = self.balance.row(node) else {
+            return Shift { n_faults: penalty, ..Shift::NONE };
+        };
         let old = &self.balance.rows[row];
         let new = measure::<N>(capacity, new);
-        let part =
-            |half| self.part(half, old, &std::array::from_fn(|at| new[half + at] - old[half + at]));
-        Shift { copies: part(0), guests: part(GUESTS), n_faults }
+        let half_delta = |half| {
+            self.part(
+                half,
+                old,
+                &std::array::from_fn(|index| new[half + index] - old[half + index]),
+            )
+        };
+        Shift { copies: half_delta(0), guests: half_delta(GUESTS), n_faults: penalty }
     }
 
     /// The change in penalties if a node's load changes from `old` to `new`.
@@ -169,26 +177,26 @@ impl<'a> Outlook<'a> {
         &self,
         half: usize,
         old: &Lanes,
-        more: &[f64; N],
+        delta: &[f64; N],
     ) -> Part<N> {
-        let square = |at: usize| self.square(half + at, old, more[at]);
-        Part { sums: *more, squares: std::array::from_fn(square) }
+        let square = |index: usize| self.square(half + index, old, delta[index]);
+        Part { sums: *delta, squares: std::array::from_fn(square) }
     }
 
     #[inline]
-    pub(super) fn square(&self, lane: usize, old: &Lanes, more: f64) -> f64 {
-        more * (more + 2.0 * (old[lane] - self.moments.means[lane]))
+    pub(super) fn square(&self, lane: usize, old: &Lanes, delta: f64) -> f64 {
+        delta * (delta + 2.0 * (old[lane] - self.moments.means[lane]))
     }
 
     /// Estimates the score after all `deltas` and an additional `penalty`.
     #[inline]
-    pub(crate) fn score<const N: usize>(&self, shifts: &[&Shift<N>], n_faults: i64) -> f64 {
-        let sum = shifts.iter().fold(Shift::NONE, |sum, shift| Shift {
-            copies: sum.copies.plus(&shift.copies),
-            guests: sum.guests.plus(&shift.guests),
-            n_faults: sum.n_faults + shift.n_faults,
+    pub(crate) fn score<const N: usize>(&self, deltas: &[&Shift<N>], penalty: i64) -> f64 {
+        let sum = deltas.iter().fold(Shift::NONE, |sum, delta| Shift {
+            copies: sum.copies.plus(&delta.copies),
+            guests: sum.guests.plus(&delta.guests),
+            n_faults: sum.n_faults + delta.n_faults,
         });
-        self.with_copies(&sum.copies, sum.n_faults + n_faults) + self.with_guests(&sum.guests)
+        self.with_copies(&sum.copies, sum.n_faults + penalty) + self.with_guests(&sum.guests)
     }
 
     /// Estimates the score after adding an instance to two nodes. The secondary does not affect the
@@ -196,42 +204,46 @@ impl<'a> Outlook<'a> {
     #[inline]
     pub(crate) fn score_of_pair<const N: usize>(
         &self,
-        (primary, guests): (&Shift<N>, f64),
+        primary: &Shift<N>,
+        guest_score: f64,
         secondary: &Shift<N>,
-        n_faults: i64,
+        penalty: i64,
     ) -> f64 {
-        let n_faults = primary.n_faults + secondary.n_faults + n_faults;
-        self.with_copies(&primary.copies.plus(&secondary.copies), n_faults) + guests
+        let penalty = primary.n_faults + secondary.n_faults + penalty;
+        self.with_copies(&primary.copies.plus(&secondary.copies), penalty) + guest_score
     }
 
     /// The guest half of the score after `delta`.
-    pub(crate) fn guests<const N: usize>(&self, shift: &Shift<N>) -> f64 {
-        self.with_guests(&shift.guests)
+    pub(crate) fn guests<const N: usize>(&self, delta: &Shift<N>) -> f64 {
+        self.with_guests(&delta.guests)
     }
 
     /// The disk half of the score, plus all penalties.
     #[inline]
-    pub(crate) fn with_copies<const N: usize>(&self, part: &Part<N>, n_faults: i64) -> f64 {
-        let faults = self.faults + fraction(n_faults);
-        faults + RESERVED_TOTAL_WEIGHT * part.sums[RESERVED] + self.deviations(0, part)
+    pub(crate) fn with_copies<const N: usize>(&self, half_delta: &Part<N>, penalty: i64) -> f64 {
+        let total_penalty = self.faults + fraction(penalty);
+        total_penalty
+            + RESERVED_TOTAL_WEIGHT * half_delta.sums[RESERVED]
+            + self.deviations(0, half_delta)
     }
 
     /// The guest half of the score.
     #[inline]
-    pub(crate) fn with_guests<const N: usize>(&self, part: &Part<N>) -> f64 {
-        self.deviations(GUESTS, part)
+    pub(crate) fn with_guests<const N: usize>(&self, half_delta: &Part<N>) -> f64 {
+        self.deviations(GUESTS, half_delta)
     }
 
     #[inline]
-    fn deviations<const N: usize>(&self, half: usize, part: &Part<N>) -> f64 {
+    fn deviations<const N: usize>(&self, half: usize, half_delta: &Part<N>) -> f64 {
         let weights = if N > PLAIN { &WEIGHTS } else { &PLAIN_WEIGHTS };
         let variances = &self.moments.variances;
-        let terms: [f64; N] = std::array::from_fn(|at| {
-            let mean = part.sums[at] * self.share;
-            let variance = variances[half + at] + part.squares[at] * self.share - mean * mean;
-            weights[half + at] * variance.max(0.0).sqrt()
+        let terms: [f64; N] = std::array::from_fn(|index| {
+            let mean = half_delta.sums[index] * self.share;
+            let variance =
+                variances[half + index] + half_delta.squares[index] * self.share - mean * mean;
+            weights[half + index] * variance.max(0.0).sqrt()
         });
-        terms.chunks_exact(4).map(|four| (four[0] + four[1]) + (four[2] + four[3])).sum()
+        terms.chunks_exact(4).map(|chunk| (chunk[0] + chunk[1]) + (chunk[2] + chunk[3])).sum()
     }
 }
 

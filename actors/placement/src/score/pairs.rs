@@ -50,15 +50,15 @@ impl Pairs {
         to: Option<&Capacity>,
         demand: &Demand,
     ) -> i64 {
-        let n_in = |here: Option<&Capacity>, other: Option<&Capacity>, n_own: i64| {
-            let is_there = |location: u32| {
+        let n_conflicts = |node: Option<&Capacity>, other: Option<&Capacity>, n_own: i64| {
+            let is_shared = |location: u32| {
                 other.is_some_and(|other| !other.is_offline && other.locations.contains(&location))
             };
-            let more = |pair: &(u32, u32)| {
-                !is_there(pair.0) && self.counts.get(pair).is_some_and(|&count| count > n_own)
+            let is_conflict = |pair: &(u32, u32)| {
+                !is_shared(pair.0) && self.counts.get(pair).is_some_and(|&count| count > n_own)
             };
-            here.map_or(0, |here| pairs(here, demand).filter(more).count() as i64)
+            node.map_or(0, |node| pairs(node, demand).filter(is_conflict).count() as i64)
         };
-        n_in(to, from, 0) - n_in(from, to, 1)
+        n_conflicts(to, from, 0) - n_conflicts(from, to, 1)
     }
 }

@@ -51,9 +51,9 @@ impl<'a> Statistics<'a> {
             }
         }
         let demand = cluster.demand(change.instance);
-        let new_pairs = balance.new_pairs(cluster, None, change.place.primary, demand);
-        let n_pairs = balance.pairs.surplus() + new_pairs;
-        let metrics = values(counts, &variances.map(f64::sqrt), n_pairs, sums[RESERVED]);
+        let exclusion_delta = balance.new_pairs(cluster, None, change.place.primary, demand);
+        let exclusion_surplus = balance.pairs.surplus() + exclusion_delta;
+        let metrics = values(counts, &variances.map(f64::sqrt), exclusion_surplus, sums[RESERVED]);
         let weighted = METRICS.iter().zip(metrics);
         weighted.fold(0.0, |sum, (metric, value)| sum + metric.weight * value)
     }

@@ -7,29 +7,29 @@ use crate::cluster::{Cluster, Layout, Load, Preparation, Rules};
 use crate::dice::{Made, any_move, made};
 
 /// Makes many random moves, including bad ones, and calls `check` after each.
-fn wander(seed: u64, mut look: impl FnMut(&Made, &Running)) -> Made {
-    let mut made = made(seed);
-    let mut dice = Rng::with_seed(seed);
-    let mut running = Running::new(Balance::new(&made.cluster, &made.layout, &made.nodes));
+fn wander(seed: u64, mut check: impl FnMut(&Made, &Running)) -> Made {
+    let mut sample = made(seed);
+    let mut rng = Rng::with_seed(seed);
+    let mut running = Running::new(Balance::new(&sample.cluster, &sample.layout, &sample.nodes));
     for _ in 0..300 {
-        let Some((instance, how)) = any_move(&mut dice, &made) else { continue };
-        let force = dice.u32(0..4) == 0;
-        let Ok(change) = made.layout.attempt(&made.cluster, instance, how, force) else {
+        let Some((instance, action)) = any_move(&mut rng, &sample) else { continue };
+        let force = rng.u32(0..4) == 0;
+        let Ok(change) = sample.layout.attempt(&sample.cluster, instance, action, force) else {
             continue;
         };
-        running.follow(&made.cluster, &made.layout, &change);
-        made.layout.make(&made.cluster, &change);
-        look(&made, &running);
+        running.follow(&sample.cluster, &sample.layout, &change);
+        sample.layout.make(&sample.cluster, &change);
+        check(&sample, &running);
     }
-    made
+    sample
 }
 
 #[test]
-fn the_running_score_is_that_from_scratch_after_any_moves() {
+fn the_running_score_equals_the_recomputed_score_after_any_moves() {
     let mut n_moves = 0;
     for seed in 0..40 {
-        wander(seed, |made, running| {
-            let from_scratch = Balance::new(&made.cluster, &made.layout, &made.nodes).score();
+        wander(seed, |sample, running| {
+            let from_scratch = Balance::new(&sample.cluster, &sample.layout, &sample.nodes).score();
             let running = running.outlook().present();
             assert!((from_scratch - running).abs() < 1e-9, "{from_scratch} {running}, seed {seed}");
             n_moves += 1;
@@ -39,50 +39,53 @@ fn the_running_score_is_that_from_scratch_after_any_moves() {
 }
 
 #[test]
-fn what_a_change_would_score_is_what_it_scores() {
+fn the_predicted_score_of_a_change_equals_its_actual_score() {
     for seed in 0..20 {
-        let mut made = made(seed);
-        let mut dice = Rng::with_seed(seed);
+        let mut sample = made(seed);
+        let mut rng = Rng::with_seed(seed);
         for _ in 0..100 {
-            let Some((instance, how)) = any_move(&mut dice, &made) else { continue };
-            let Ok(change) = made.layout.attempt(&made.cluster, instance, how, false) else {
+            let Some((instance, action)) = any_move(&mut rng, &sample) else { continue };
+            let Ok(change) = sample.layout.attempt(&sample.cluster, instance, action, false) else {
                 continue;
             };
-            let mut balance = Balance::new(&made.cluster, &made.layout, &made.nodes);
-            let promised = balance.score_after(&made.cluster, &made.layout, &change);
-            made.layout.make(&made.cluster, &change);
-            let kept = Balance::new(&made.cluster, &made.layout, &made.nodes).score();
-            assert!((promised - kept).abs() < 1e-9, "{promised} {kept}, seed {seed}, {how:?}");
+            let mut balance = Balance::new(&sample.cluster, &sample.layout, &sample.nodes);
+            let predicted = balance.score_after(&sample.cluster, &sample.layout, &change);
+            sample.layout.make(&sample.cluster, &change);
+            let actual = Balance::new(&sample.cluster, &sample.layout, &sample.nodes).score();
+            assert!(
+                (predicted - actual).abs() < 1e-9,
+                "{predicted} {actual}, seed {seed}, {action:?}"
+            );
         }
     }
 }
 
 #[test]
-fn no_moves_lead_below_the_least_score() {
+fn no_moves_lead_below_the_lower_bound() {
     for seed in 0..40 {
         let Made { cluster, layout, nodes } = made(seed);
-        let least = least_score(&cluster, &layout, &nodes);
+        let bound = least_score(&cluster, &layout, &nodes);
         wander(seed, |_, running| {
             let score = running.outlook().present();
-            assert!(score >= least - 1e-9, "{score} is below {least}, seed {seed}");
+            assert!(score >= bound - 1e-9, "{score} is below {bound}, seed {seed}");
         });
     }
 }
 
 #[test]
-fn a_layout_after_moves_is_what_a_fresh_reading_of_it_gives() {
+fn a_layout_survives_a_round_trip_through_its_description() {
     for seed in 0..20 {
-        let made = wander(seed, |_, _| {});
-        let description = made.cluster.describe(&made.layout, None);
+        let sample = wander(seed, |_, _| {});
+        let description = sample.cluster.describe(&sample.layout, None);
         let cluster = Cluster::new(description, &Preparation::default()).expect("all known");
-        let read = Layout::reported(&cluster, Rules::default());
-        for &node in &made.nodes {
-            let moved = *made.layout.load(node);
+        let reloaded = Layout::reported(&cluster, Rules::default());
+        for &node in &sample.nodes {
+            let moved = *sample.layout.load(node);
             // As in Ganeti, a saved description keeps the free memory that the nodes originally
             // reported, so the fields derived from it are not compared.
-            let Load { fails_n1, planned_free_memory_mib, .. } = *read.load(node);
+            let Load { fails_n1, planned_free_memory_mib, .. } = *reloaded.load(node);
             let moved = Load { fails_n1, planned_free_memory_mib, ..moved };
-            assert_eq!(moved, *read.load(node), "seed {seed}, {node:?}");
+            assert_eq!(moved, *reloaded.load(node), "seed {seed}, {node:?}");
         }
     }
 }

@@ -23,7 +23,8 @@ pub(super) struct Fields<'a> {
 impl<'a> Fields<'a> {
     pub(super) fn new(
         kind: &'static str,
-        (line, text): (usize, &'a str),
+        line: usize,
+        text: &'a str,
         n_min: usize,
     ) -> Result<Self, TextError> {
         let fields: Vec<&str> = text.split('|').collect();
@@ -39,9 +40,9 @@ impl<'a> Fields<'a> {
         TextError { line: self.line, problem }
     }
 
-    fn wrong_field(&self, name: &str, value: &str, what: &str) -> TextError {
+    fn wrong_field(&self, name: &str, value: &str, problem: &str) -> TextError {
         let Self { kind, .. } = self;
-        self.wrong(format!("{name} of {kind} '{}' {what}: '{value}'", self.fields[0]))
+        self.wrong(format!("{name} of {kind} '{}' {problem}: '{value}'", self.fields[0]))
     }
 
     pub(super) fn text(&self, column: usize) -> &'a str {
@@ -140,9 +141,9 @@ impl<'a> Fields<'a> {
         &self,
         column: usize,
         name: &str,
-        of_name: impl Fn(&str) -> Option<T>,
+        parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, TextError> {
         let value = self.text(column);
-        of_name(value).ok_or_else(|| self.wrong_field(name, value, "is unknown"))
+        parse(value).ok_or_else(|| self.wrong_field(name, value, "is unknown"))
     }
 }

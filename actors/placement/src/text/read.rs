@@ -27,7 +27,7 @@ pub enum SameNames {
 /// # Errors
 /// [`TextError`] if the file is malformed, exceeds the [limits](crate::limits), or has duplicate or
 /// unknown names.
-pub fn read(text: &str, same_names: SameNames) -> Result<Description, TextError> {
+pub fn read(text: &str, duplicates: SameNames) -> Result<Description, TextError> {
     let lines: Vec<&str> = text.lines().collect();
     let sections = sections_of(&lines);
     if sections.len() < SECTIONS_MIN {
@@ -37,38 +37,38 @@ pub fn read(text: &str, same_names: SameNames) -> Result<Description, TextError>
         return Err(TextError { line: lines.len().max(1), problem });
     }
     let mut description = Description::default();
-    let mut known = BTreeMap::new();
-    for &line in &sections[0] {
-        let (uuid, group) = read_group(line)?;
+    let mut groups = BTreeMap::new();
+    for &(line, text) in &sections[0] {
+        let (uuid, group) = read_group(line, text)?;
         let idx = GroupIdx::of(description.groups.len());
-        if known.insert(uuid, idx).is_some() {
-            return Err(twice(line.0, "group", &group.uuid));
+        if groups.insert(uuid, idx).is_some() {
+            return Err(twice(line, "group", &group.uuid));
         }
         description.groups.push(group);
     }
     limit(&sections[1], NODES_MAX, "nodes")?;
     let mut nodes = BTreeMap::new();
-    for &line in &sections[1] {
-        let node = read_node(line, &known)?;
+    for &(line, text) in &sections[1] {
+        let node = read_node(line, text, &groups)?;
         let idx = NodeIdx::of(description.nodes.len());
         if nodes.insert(node.name.clone(), idx).is_some() {
-            return Err(twice(line.0, "node", &node.name));
+            return Err(twice(line, "node", &node.name));
         }
         description.nodes.push(node);
     }
     limit(&sections[2], INSTANCES_MAX, "instances")?;
     let mut instances = BTreeMap::new();
-    for &line in &sections[2] {
-        let instance = read_instance(line, &nodes)?;
-        let is_known = instances.insert(line.1.split('|').next(), ()).is_some();
-        if is_known && same_names == SameNames::Refused {
-            return Err(twice(line.0, "instance", &instance.name));
+    for &(line, text) in &sections[2] {
+        let instance = read_instance(line, text, &nodes)?;
+        let is_duplicate = instances.insert(text.split('|').next(), ()).is_some();
+        if is_duplicate && duplicates == SameNames::Refused {
+            return Err(twice(line, "instance", &instance.name));
         }
         description.instances.push(instance);
     }
     description.tags = sections[3].iter().map(|(_, tag)| (*tag).to_owned()).collect();
-    for &line in sections.get(4).into_iter().flatten() {
-        read_owned_policy(line, &mut description)?;
+    for &(line, text) in sections.get(4).into_iter().flatten() {
+        read_owned_policy(line, text, &mut description)?;
     }
     Ok(description)
 }
@@ -76,19 +76,19 @@ pub fn read(text: &str, same_names: SameNames) -> Result<Description, TextError>
 /// Splits the lines into sections at empty lines, and pairs each line with its number.
 fn sections_of<'a>(lines: &[&'a str]) -> Vec<Vec<(usize, &'a str)>> {
     let mut sections = vec![Vec::new()];
-    for (at, &line) in lines.iter().enumerate() {
+    for (index, &line) in lines.iter().enumerate() {
         match (line, sections.last_mut()) {
             ("", _) | (_, None) => sections.push(Vec::new()),
-            (line, Some(section)) => section.push((at + 1, line)),
+            (line, Some(section)) => section.push((index + 1, line)),
         }
     }
     sections
 }
 
-fn limit(section: &[(usize, &str)], n_max: usize, what: &str) -> Result<(), TextError> {
+fn limit(section: &[(usize, &str)], n_max: usize, kind: &str) -> Result<(), TextError> {
     match section.get(n_max) {
         Some((line, _)) => {
-            Err(TextError { line: *line, problem: format!("more than {n_max} {what}") })
+            Err(TextError { line: *line, problem: format!("more than {n_max} {kind}") })
         }
         None => Ok(()),
     }
@@ -98,8 +98,8 @@ fn twice(line: usize, kind: &str, name: &str) -> TextError {
     TextError { line, problem: format!("{kind} '{name}' appears twice") }
 }
 
-fn read_group(line: (usize, &str)) -> Result<(String, Group), TextError> {
-    let fields = Fields::new("group", line, 4)?;
+fn read_group(line: usize, text: &str) -> Result<(String, Group), TextError> {
+    let fields = Fields::new("group", line, text, 4)?;
     let uuid = fields.text(1).to_owned();
     let group = Group {
         name: fields.name()?,
@@ -112,8 +112,12 @@ fn read_group(line: (usize, &str)) -> Result<(String, Group), TextError> {
     Ok((uuid, group))
 }
 
-fn read_node(line: (usize, &str), groups: &BTreeMap<String, GroupIdx>) -> Result<Node, TextError> {
-    let fields = Fields::new("node", line, 9)?;
+fn read_node(
+    line: usize,
+    text: &str,
+    groups: &BTreeMap<String, GroupIdx>,
+) -> Result<Node, TextError> {
+    let fields = Fields::new("node", line, text, 9)?;
     let name = fields.name()?;
     let uuid = fields.text(8);
     let group = groups.get(uuid).copied();
@@ -149,10 +153,11 @@ fn read_node(line: (usize, &str), groups: &BTreeMap<String, GroupIdx>) -> Result
 }
 
 fn read_instance(
-    line: (usize, &str),
+    line: usize,
+    text: &str,
     nodes: &BTreeMap<String, NodeIdx>,
 ) -> Result<Instance, TextError> {
-    let fields = Fields::new("instance", line, 10)?;
+    let fields = Fields::new("instance", line, text, 10)?;
     let name = fields.name()?;
     let node = |node: &str| {
         let unknown = || fields.wrong(format!("Unknown node '{node}' for instance {name}"));
@@ -191,8 +196,12 @@ fn read_instance(
     })
 }
 
-fn read_owned_policy(line: (usize, &str), description: &mut Description) -> Result<(), TextError> {
-    let fields = Fields::new("policy", line, 6)?;
+fn read_owned_policy(
+    line: usize,
+    text: &str,
+    description: &mut Description,
+) -> Result<(), TextError> {
+    let fields = Fields::new("policy", line, text, 6)?;
     let policy = read_policy(&fields)?;
     let owner = fields.text(0);
     if owner.is_empty() {

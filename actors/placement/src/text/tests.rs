@@ -26,7 +26,7 @@ other|128,1,1024,1,1,1|128,1,1024,1,1,1;32768,8,1048576,16,8,12|drbd,plain|0.05|
 ";
 
 #[test]
-fn what_is_read_is_written_again() {
+fn a_file_survives_a_round_trip() {
     let written = write(&read(SMALL).expect("a description"));
     assert_eq!(written, SMALL.replace("0.05", "5.0e-2"));
 }
@@ -43,7 +43,7 @@ fn columns_at_the_end_have_defaults() {
 }
 
 #[test]
-fn a_node_without_numbers_takes_no_part() {
+fn a_node_with_unknown_values_is_offline() {
     let text = "g|u|preferred|\n\nn|?|0|?|1|?|1|N|u\n\n\n";
     let node = read(text).expect("a description").nodes.remove(0);
     assert!(node.is_offline);
@@ -59,7 +59,7 @@ fn check_wrong(old: &str, new: &str, problem: &str) {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_line() {
+fn errors_name_the_field_and_the_line() {
     check_wrong("web|1024|", "web|-5|", "line 8: memory of instance 'web' is below zero: '-5'");
     check_wrong(
         "web|1024|",
@@ -109,7 +109,7 @@ fn what_is_wrong_is_named_with_its_line() {
 }
 
 #[test]
-fn a_file_that_was_cut_has_too_few_sections() {
+fn a_truncated_file_has_too_few_sections() {
     for text in ["", "g|u|preferred|\n", "g|u|preferred|\n\n\n"] {
         let error = read(text).expect_err("no description").to_string();
         assert!(error.ends_with("sections instead of 4 or more"), "{error}");

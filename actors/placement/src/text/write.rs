@@ -103,7 +103,8 @@ fn spec(spec: &Spec) -> String {
 fn write_policy(out: &mut String, owner: &str, policy: &Policy) {
     let bounds = policy.bounds.iter().flat_map(|bounds| [spec(&bounds.min), spec(&bounds.max)]);
     let bounds: Vec<String> = bounds.collect();
-    let templates: Vec<&str> = policy.disk_templates.iter().map(|t| t.as_str()).collect();
+    let templates: Vec<&str> =
+        policy.disk_templates.iter().map(|template| template.as_str()).collect();
     line(
         out,
         format_args!(

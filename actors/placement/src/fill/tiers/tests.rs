@@ -79,7 +79,7 @@ fn sizes() -> impl Strategy<Value = (i64, i64, i64)> {
 
 proptest! {
     #[test]
-    fn halving_finds_what_going_step_by_step_finds(
+    fn binary_search_finds_the_same_size_as_linear_search(
         groups in proptest::collection::vec((1_usize..5, sizes()), 1..3),
         bounds in proptest::collection::vec((sizes(), sizes()), 1..4),
         placed in sizes(),
@@ -94,7 +94,7 @@ proptest! {
             format!("p,{n},{disk},{memory},{cpus}")
         };
         let texts: Vec<String> = groups.iter().map(group).collect();
-        let mut description = simulated(&texts).expect("they can be thought of");
+        let mut description = simulated(&texts).expect("the specifications are valid");
         for group in &mut description.groups {
             let usual = group.policy.bounds[0];
             group.policy.bounds = bounds.iter().map(|(a, b)| {
@@ -108,7 +108,7 @@ proptest! {
                 bounds
             }).collect();
         }
-        let mut cluster = Cluster::new(description, &Preparation::default()).expect("it is whole");
+        let mut cluster = Cluster::new(description, &Preparation::default()).expect("no names");
         let layout = Layout::reported(&cluster, Rules::default());
         let nodes: Vec<NodeIdx> = cluster.nodes().collect();
         let options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
