@@ -1,5 +1,6 @@
-//! Local tell and ask against plain actix, interleaved on one thread: the ratios of design.md
-//! section 12. Only a release build says anything.
+//! Benchmark of local `tell` and `ask` against plain actix, interleaved on one thread.
+//!
+//! It measures the ratios in design.md section 12. Only a release build gives meaningful numbers.
 
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ impl actix::Handler<PlainAdd> for PlainSum {
     }
 }
 
-/// Nanoseconds each of `n` took.
+/// Runs `work`, which performs `n` operations, and returns the nanoseconds per operation.
 async fn timed(n: u64, work: impl Future<Output = ()>) -> f64 {
     let start = Instant::now();
     work.await;
@@ -136,11 +137,11 @@ fn main() {
     let compared = local.block_on(&runtime.expect("an event loop"), async {
         let id = Uuid::from_u128(1);
         let config = SystemConfig { node: NodeId(id), boot: BootId(id) };
-        // A simulated node shares the caller's thread; its clock runs on here, unpaused.
+        // A simulated node runs on the caller's thread. Its clock is not paused here.
         let system = System::new(Platform::simulated(1), config);
         let (tell, told) = tokio::sync::oneshot::channel();
-        // Both peers and their client are tasks of that node: all wake-ups are alike. A root future
-        // would pay for the poll of the event queue at every one.
+        // Run both actors and their client as tasks of that node, so that all wake-ups cost the
+        // same. A root future would poll the event queue on every wake-up.
         system.clone().spawn_task(async move {
             tokio::task::spawn_local(async move { tell.send(compare(system).await) });
         });

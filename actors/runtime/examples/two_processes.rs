@@ -1,4 +1,4 @@
-//! Two processes whose actors talk; one is killed and comes back.
+//! Example: actors in two processes exchange messages while one process is killed and restarted.
 
 use std::time::Duration;
 use std::{env, process};
@@ -6,7 +6,7 @@ use std::{env, process};
 use gantry_runtime::{Actor, Context, Handler, Protocol, QuickNode, Reply, SpawnOptions};
 use gantry_wire::{Access, ActorPath, Message};
 
-/// Asks for a greeting. To greet nobody is a mistake that the greeter does not survive.
+/// Asks for a greeting. An empty name makes the greeter panic.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Greet(String);
 

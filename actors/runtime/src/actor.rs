@@ -6,33 +6,33 @@ use crate::context::Context;
 use crate::protocol::Protocol;
 use crate::reply::Reply;
 
-/// State that is touched by one message at a time.
+/// State that handles one message at a time.
 ///
-/// An actor lives on one thread from its making to its end. Its handlers translate and return:
-/// waiting is done in futures tied to it ([`Context::spawn_then`], [`Context::hold_then`]),
-/// blocking work on the pools ([`Context::blocking`]). When it panics it is dropped and made again
-/// by the factory it was spawned with; its refs and the messages still queued survive.
+/// An actor stays on one thread for its whole life. Its handlers must return quickly: they wait in
+/// futures tied to the actor ([`Context::spawn_then`], [`Context::hold_then`]) and run blocking
+/// work on the thread pools ([`Context::blocking`]). After a panic, the actor is dropped and
+/// recreated by its factory. References to it and its queued messages survive.
 pub trait Actor: Sized + 'static {
-    /// What it is, for people: `instance`, `lock-table`.
+    /// A human-readable name for this type of actor, such as `instance` or `lock-table`.
     const KIND: &'static str;
 
-    /// The messages that it accepts by wire name: from other nodes, and from local senders that
-    /// know only its path.
+    /// The messages that the actor accepts by wire name, from other nodes and from local senders
+    /// that know only its path.
     fn protocol() -> Protocol<Self>;
 
-    /// It has been made, for the first time or again. Runs before any message.
+    /// Called after each start or restart, before any message is handled.
     fn started(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 
-    /// It will not be made again: stopped, passivated or given up. Runs after its last message;
-    /// what it sends still goes out, what it spawns does not run. Not called after a panic.
+    /// Called after the last message when the actor is stopped, passivated or abandoned, but not
+    /// after a panic. Messages sent here are still delivered; futures spawned here do not run.
     fn stopping(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 }
 
-/// Handling of one type of message.
+/// Implemented by an actor for each message type that it handles.
 pub trait Handler<M: Message>: Actor {
     /// Handles `message` and answers through `reply`, now or later.
     fn handle(&mut self, message: M, reply: Reply<M::Reply>, ctx: &mut Context<Self>);

@@ -1,9 +1,8 @@
-//! Bulk data for actors: typed headers over the link's byte streams.
+//! Bulk transfers for actors: the link's byte streams with typed headers.
 //!
-//! An actor opens a transfer with [`Bulk::open`] and moves bytes in a future tied to it; whoever
-//! takes a kind registers once with [`Bulk::accept`] and hands each stream to an actor. What the
-//! streams are and what limits them is said in `gantry_link`. Deliberately absent: mailboxes; no
-//! byte of a transfer passes one.
+//! An actor opens a transfer with [`Bulk::open`] and moves the bytes in a future tied to it. The
+//! receiver registers once per kind with [`Bulk::accept`] and hands each stream to an actor. The
+//! data never passes through a mailbox. `gantry_link` documents the streams and their limits.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -20,22 +19,22 @@ use crate::system::System;
 
 /// A kind of bulk data.
 pub trait BulkKind: Send + Sync + 'static {
-    /// Its name on the wire. Never changes once released.
+    /// The name of this kind on the wire. It must never change once released.
     const KIND: &'static str;
     /// Who may open such a transfer.
     const ACCESS: Access;
-    /// What the receiver is told first.
+    /// The metadata that the receiver gets before any data.
     type Header: Serialize + DeserializeOwned + Send + 'static;
 }
 
-/// The bulk data of one system. Made by [`System::bulk`].
+/// A handle for opening and accepting bulk transfers. Created by [`System::bulk`].
 #[derive(Clone, Debug)]
 pub struct Bulk {
     system: System,
 }
 
 impl System {
-    /// Bulk data to and from other nodes.
+    /// Returns the handle for bulk transfers to and from other nodes.
     #[must_use]
     pub fn bulk(&self) -> Bulk {
         Bulk { system: self.clone() }
@@ -50,10 +49,11 @@ impl Bulk {
         })
     }
 
-    /// Opens a transfer to a node. It ends when both halves are dropped.
+    /// Opens a transfer to a node. The transfer ends when both halves of the stream are dropped.
     ///
     /// # Errors
-    /// When the node is not reached, refuses, or the header cannot be sent.
+    /// [`BulkError::Unreachable`] if the system has no link, the header cannot be encoded or the
+    /// node cannot be reached. Another [`BulkError`] if the node rejects the transfer.
     pub async fn open<K: BulkKind>(
         &self,
         node: NodeId,
@@ -67,12 +67,13 @@ impl Bulk {
         link.open_bulk(node, BulkOpen { kind: K::KIND.into(), header: header.into() }).await
     }
 
-    /// Takes transfers of a kind from now on. `check` decides from the header alone, and the opener
-    /// gets its refusal; `take` hands a good one on. Both run on the network thread and return at
-    /// once.
+    /// Starts accepting transfers of kind `K`.
+    ///
+    /// `check` validates the header, and its error is sent to the opener. `on_accept` receives each
+    /// accepted stream. Both run on the network thread and must not block.
     ///
     /// # Errors
-    /// When the system has no link yet.
+    /// [`BulkError::Unreachable`] if the system has no link yet.
     pub fn accept<K: BulkKind>(
         &self,
         check: impl Fn(&Peer, &K::Header) -> Result<(), BulkRefusal> + Send + Sync + 'static,
@@ -84,10 +85,10 @@ impl Bulk {
         Ok(())
     }
 
-    /// How fast all transfers together may send from here.
+    /// Limits the combined send rate of all transfers from this node.
     ///
     /// # Errors
-    /// When the system has no link yet.
+    /// [`BulkError::Unreachable`] if the system has no link yet.
     pub fn set_rate(&self, rate: BulkRate) -> Result<(), BulkError> {
         self.link("this one")?.set_bulk_rate(rate);
         Ok(())

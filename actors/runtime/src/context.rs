@@ -1,4 +1,4 @@
-//! What an actor can do from inside a turn.
+//! The context that an actor's handlers use to start futures, timers and blocking work.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -20,15 +20,15 @@ use crate::platform::{BlockingClass, BlockingError};
 use crate::reference::LocalRef;
 use crate::system::System;
 
-/// Futures and timers that one actor may have at work. Beyond it the actor takes no further
-/// messages until one is done, so its mailbox fills and its senders hear *full*. Lower would stall
-/// an actor that fans out to every guest of a node; higher lets one actor hold that much more
-/// memory.
+/// Maximum number of pending futures and timers per actor. At the limit the actor handles no
+/// messages until one completes, so its mailbox fills up and senders get `MailboxFull`. A lower
+/// value would stall an actor that fans out to every guest of a node; a higher one lets a single
+/// actor hold more memory.
 pub const TASKS_MAX: usize = 4096;
 
 type Continuation<A> = Box<dyn FnOnce(&mut A, &mut Context<A>)>;
 
-/// A future that is done, and what its actor does then.
+/// The continuation of a completed future, ready to run as a turn.
 pub(crate) struct Step<A: Actor> {
     pub(crate) name: NameId,
     pub(crate) terms: Terms,
@@ -37,14 +37,14 @@ pub(crate) struct Step<A: Actor> {
 
 type Task<A> = LocalBoxFuture<'static, Option<Step<A>>>;
 
-/// The actor's side of the runtime. Valid for one run of the actor: a panic drops it with all the
-/// futures and timers in it.
+/// An actor's handle to the runtime. If the actor panics, all futures and timers that it started
+/// through the context are dropped.
 pub struct Context<A: Actor> {
     mailbox: Arc<Mailbox<A>>,
     system: System,
-    /// Made when it is first looked at, or came with a message: most actors are idle.
+    /// Allocated on first use unless the message carried one, because most actors are idle.
     delivery: OnceCell<Box<Delivery>>,
-    /// Whether it says nothing but the deadline.
+    /// Whether the current message carries only a deadline.
     is_plain: bool,
     deadline: Instant,
     pub(crate) tasks: Option<FuturesUnordered<Task<A>>>,
@@ -66,33 +66,33 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Where this actor lives.
+    /// Returns the path of this actor.
     #[must_use]
     pub fn path(&self) -> &ActorPath {
         &self.mailbox.facts.path
     }
 
-    /// A ref to this actor.
+    /// Returns a ref to this actor.
     #[must_use]
     pub fn local(&self) -> LocalRef<A> {
         LocalRef::new(self.mailbox.clone())
     }
 
-    /// The system it lives in.
+    /// Returns the system that this actor belongs to.
     #[must_use]
     pub fn system(&self) -> &System {
         &self.system
     }
 
-    /// What came with the message being handled. In a continuation: with the message that started
-    /// the work.
+    /// Returns the metadata of the current message. In a continuation, that is the message whose
+    /// handler started the future.
     #[must_use]
     pub fn delivery(&self) -> &Delivery {
         self.delivery.get_or_init(|| Box::new(Delivery::local(self.deadline)))
     }
 
-    /// Runs `future` beside the actor and `then` on it. Other messages are handled meanwhile. Both
-    /// are dropped when the actor stops or fails.
+    /// Runs `future` concurrently with the actor, then calls `then` with its output. Other messages
+    /// are handled meanwhile. Both are dropped if the actor stops or fails.
     pub fn spawn_then<F, T>(&mut self, future: F, then: T)
     where
         F: Future + 'static,
@@ -102,8 +102,8 @@ impl<A: Actor> Context<A> {
         self.add(Box::pin(step.map(Some)));
     }
 
-    /// Runs `future` and then `then`, and handles no other message until that is done; nor do other
-    /// continuations and timers of this actor run. Several holds run in the order given.
+    /// Like [`Context::spawn_then`], but no other message, continuation or timer of this actor runs
+    /// until `then` has been called. Several holds run in the order in which they were added.
     pub fn hold_then<F, T>(&mut self, future: F, then: T)
     where
         F: Future + 'static,
@@ -113,7 +113,7 @@ impl<A: Actor> Context<A> {
         self.holds.push_back(Box::pin(step.map(Some)));
     }
 
-    /// Runs `then` after `wait`, unless the handle is dropped before.
+    /// Calls `then` after `wait`, unless the returned handle is dropped first.
     pub fn after<T>(&mut self, wait: Duration, then: T) -> TimerHandle
     where
         T: FnOnce(&mut A, &mut Self) + 'static,
@@ -126,9 +126,8 @@ impl<A: Actor> Context<A> {
         TimerHandle { abort: Some(abort) }
     }
 
-    /// Runs `work` on the bounded pool of its class; never on an actor's thread. `name` is what the
-    /// watchdog and the log call it. Waits for a place in the pool at most until the deadline of
-    /// the message being handled.
+    /// Runs `work` on the bounded pool of `class`, never on an actor's thread. `name` identifies it
+    /// in the log. Waits for a free thread until the deadline of the current message at most.
     pub fn blocking<T, W>(
         &self,
         class: BlockingClass,
@@ -145,7 +144,7 @@ impl<A: Actor> Context<A> {
         async move { platform.blocking(class, name, path.as_str(), until, work).await }
     }
 
-    /// Stops this actor after the current turn. What is queued is *not started*.
+    /// Stops this actor after the current turn. Queued asks fail with `NotStarted`.
     pub fn stop(&mut self) {
         self.stop = true;
     }
@@ -161,8 +160,8 @@ impl<A: Actor> Context<A> {
         T: FnOnce(&mut A, F::Output, &mut Self) + 'static,
     {
         let terms = self.terms();
-        // An async block would keep room for the future twice, as what it captured and as what it
-        // waits for, and each block around it twice that.
+        // An async block would store the future twice, captured and awaited, and each enclosing
+        // block would double that again.
         future.map(move |out| {
             let run: Continuation<A> = Box::new(move |actor, ctx| then(actor, out, ctx));
             Step { name, terms, run }
@@ -173,12 +172,12 @@ impl<A: Actor> Context<A> {
         self.tasks.get_or_insert_with(FuturesUnordered::new).push(task);
     }
 
-    /// Whether it may start another message.
+    /// Whether the actor is below [`TASKS_MAX`] and may start another message.
     pub(crate) fn has_room(&self) -> bool {
         self.tasks.as_ref().is_none_or(|tasks| tasks.len() < TASKS_MAX)
     }
 
-    /// Enters what came with a letter, or what a continuation was made under.
+    /// Makes the headers of a message or continuation the current delivery.
     pub(crate) fn enter(&mut self, terms: Terms, now: Instant) {
         self.deadline = terms.deadline.unwrap_or(now + TELL_DEADLINE);
         match terms.extra {
@@ -190,7 +189,7 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Forgets what came with the last message but the deadline.
+    /// Resets the delivery to that of a local message with the current deadline.
     fn leave(&mut self) {
         if let Some(delivery) = self.delivery.get_mut() {
             if self.is_plain {
@@ -202,13 +201,13 @@ impl<A: Actor> Context<A> {
         self.is_plain = true;
     }
 
-    /// What a continuation of the present turn works under.
+    /// Returns the headers that a continuation of the current turn inherits.
     fn terms(&self) -> Terms {
         let extra = if self.is_plain { None } else { self.delivery.get().cloned() };
         Terms { deadline: Some(self.deadline), extra }
     }
 
-    /// Drops everything that belongs to one run of the actor.
+    /// Drops all futures and timers when the actor fails or stops.
     pub(crate) fn clear(&mut self) {
         self.tasks = None;
         self.holds = VecDeque::new();
@@ -225,7 +224,7 @@ pub struct TimerHandle {
 }
 
 impl TimerHandle {
-    /// Lets the timer run without a handle; it still dies with the actor.
+    /// Lets the timer run without a handle. It is still cancelled when the actor stops or fails.
     pub fn detach(mut self) {
         self.abort = None;
     }

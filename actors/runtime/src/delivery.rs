@@ -1,4 +1,4 @@
-//! What came with a message: until when, from whom, in which trace, under which tokens.
+//! Message metadata: deadline, sender, trace context and fencing tokens.
 
 use std::time::Duration;
 
@@ -6,45 +6,45 @@ use gantry_link::Peer;
 use gantry_wire::{Fence, IncarnationId, RequestId, Role, TraceContext};
 use tokio::time::Instant;
 
-/// How long a told message is worth handling when its sender says nothing. Nobody waits for a tell,
-/// so the number only bounds the work done on its behalf (nested asks inherit it). Lower would cut
-/// honest work short on a loaded node; higher lets stale orders act minutes late.
+/// Default deadline of a message sent with `tell`. Nobody waits for a tell, so this only limits the
+/// work done for it (nested asks inherit the deadline). A lower value would cut work short on a
+/// loaded node; a higher one lets stale commands take effect minutes late.
 pub const TELL_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How long an ask waits when [`AskOptions`] are left at their default. Longer than any answer that
-/// needs no external command; lower would turn load into *unknown*, higher would hide a hang.
+/// Default timeout of an ask, long enough for any reply that needs no external command. A lower
+/// value would turn load into `Unknown` outcomes; a higher one would hide a hang.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who sent a message.
+/// The sender of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sender {
-    /// Something in this process.
+    /// An actor or task in this process.
     Local,
-    /// The peer whose connection it came over (perhaps passing it on for another).
+    /// The peer whose connection carried the message. It may have forwarded it for another peer.
     Peer(Peer),
 }
 
-/// What travels beside a message, as the handler sees it.
+/// The metadata of a message, as its handler sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// When the sender stops waiting. Work started for this message should not outlive it.
     pub deadline: Instant,
-    /// Position in a trace, where there is one.
+    /// The trace that the message belongs to, if any.
     pub trace: Option<TraceContext>,
-    /// Fencing tokens, where the message causes an effect. The handler compares them.
+    /// Fencing tokens of a message that has side effects. The handler must check them.
     pub fence: Option<Fence>,
-    /// Idempotency key, where the sender may repeat the message.
+    /// Idempotency key of a message that the sender may repeat.
     pub request: Option<RequestId>,
-    /// Who sent it.
+    /// The immediate sender.
     pub from: Sender,
-    /// Whether that peer says that it passes the message on. Where it matters who asks, such a
-    /// message has no known sender.
+    /// Whether the peer says that it forwarded the message. The original sender is then unknown, so
+    /// `from` must not be taken as its identity.
     pub passed_on: bool,
     pub(crate) role: Role,
 }
 
 impl Delivery {
-    /// A local message without extras.
+    /// Returns the metadata of a local message that has only a deadline.
     pub(crate) fn local(deadline: Instant) -> Self {
         Self {
             deadline,
@@ -57,15 +57,16 @@ impl Delivery {
         }
     }
 
-    /// The role whose rights the message carries: what runs in this process may do everything; for
-    /// a peer, the role in its certificate, or the one it passes the message on for.
+    /// Returns the role whose permissions the message has. Local senders may do everything. For a
+    /// peer it is the role in its certificate, or the role on whose behalf it forwards the message.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// Options for an ask made on behalf of this message: same trace, same tokens, and no longer
-    /// than the time left. The request id is not inherited: it names this message, not the next.
+    /// Returns options for an ask on behalf of this message: the same trace and fencing tokens, and
+    /// `timeout` capped at the remaining time. The request id is not inherited, because it
+    /// identifies only this message.
     #[must_use]
     pub fn onward(&self, timeout: Duration) -> AskOptions {
         let left = self.deadline.saturating_duration_since(Instant::now());
@@ -78,18 +79,18 @@ impl Delivery {
     }
 }
 
-/// What a sender puts beside a message.
+/// The metadata that a sender attaches to a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AskOptions {
-    /// How long to wait; travels with the message.
+    /// How long to wait for the reply. The receiver sees it as the message's deadline.
     pub timeout: Duration,
-    /// Position in a trace.
+    /// The trace that the message belongs to.
     pub trace: Option<TraceContext>,
     /// Fencing tokens.
     pub fence: Option<Fence>,
     /// Idempotency key.
     pub request: Option<RequestId>,
-    /// Incarnation of the receiver that the sender believes in.
+    /// The incarnation that the sender expects the receiver to have.
     pub incarnation: Option<IncarnationId>,
 }
 
@@ -100,7 +101,7 @@ impl Default for AskOptions {
 }
 
 impl AskOptions {
-    /// Only a time-out.
+    /// Returns options that set only the timeout.
     #[must_use]
     pub fn within(timeout: Duration) -> Self {
         Self { timeout, ..Self::default() }
@@ -111,17 +112,17 @@ impl AskOptions {
     }
 }
 
-/// What a letter carries of all that: one pointer for the common case of nothing.
+/// The compact form of [`Delivery`] in a mailbox entry. The rarely used fields are boxed.
 pub(crate) struct Terms {
     pub(crate) deadline: Option<Instant>,
     pub(crate) extra: Option<Box<Delivery>>,
 }
 
 impl Terms {
-    /// A local tell.
+    /// The headers of a local tell.
     pub(crate) const PLAIN: Self = Self { deadline: None, extra: None };
 
-    /// A local message with options, to be handled before `deadline`.
+    /// Returns the headers of a local message that must start before `deadline`.
     pub(crate) fn local(options: &AskOptions, deadline: Instant) -> Self {
         let extra = (!options.is_plain()).then(|| {
             Box::new(Delivery {
@@ -134,23 +135,23 @@ impl Terms {
         Self { deadline: Some(deadline), extra }
     }
 
-    /// A message that came from a peer.
+    /// Returns the headers of a message from a peer.
     pub(crate) fn remote(delivery: Delivery) -> Self {
         Self { deadline: Some(delivery.deadline), extra: Some(Box::new(delivery)) }
     }
 
-    /// The same terms for a second attempt.
+    /// Returns a copy for a second delivery attempt.
     pub(crate) fn again(&self) -> Self {
         Self { deadline: self.deadline, extra: self.extra.clone() }
     }
 }
 
-/// A moment to wait for at most: given as one, or as a time from now.
+/// A deadline, created from an `Instant` or from a `Duration` that starts now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deadline(Instant);
 
 impl Deadline {
-    /// The moment.
+    /// Returns the point in time at which the deadline expires.
     #[must_use]
     pub fn instant(self) -> Instant {
         self.0
@@ -169,9 +170,9 @@ impl From<Duration> for Deadline {
     }
 }
 
-/// `start + wait` without overflow for waits that mean *for ever*.
+/// Returns `start + wait`, capped so that a wait that means "forever" does not overflow.
 pub(crate) fn instant_after(start: Instant, wait: Duration) -> Instant {
-    /// A year: past any process's patience, far from the end of `Instant`.
+    /// One year: longer than any real timeout, but far from overflowing `Instant`.
     const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
     start + wait.min(WAIT_MAX)
 }

@@ -1,7 +1,7 @@
-//! The flight recorder and the counters of one actor: written by its thread only, read by any.
+//! The flight recorder of an actor: its most recent turns and its counters.
 //!
-//! Plain stores of single words, no lock: a reader may see a record that is being replaced, and
-//! throws away what was overwritten while it read.
+//! Only the actor's thread writes records, but any thread can read them. Writes are single-word
+//! stores without a lock, so a reader discards the records that were overwritten while it read.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use crate::names::NameId;
 
-/// Records kept per actor. Enough to see what led to a panic or a stall; lower would lose the cause
-/// behind the last burst, higher costs 16 bytes each in every actor that ever ran.
+/// Number of records kept per actor, enough to see what led to a panic or a stall. With fewer, the
+/// last burst would push out the cause; each one costs 16 bytes in every actor that has ever run.
 pub const FLIGHT_RECORDS: usize = 32;
 
-/// Message types remembered by their slowest turn. The slowest one or two are what a person looks
-/// for; more would cost a longer search on each slow turn.
+/// Number of message types whose slowest turn is remembered. Usually only the slowest one or two
+/// matter, and more would lengthen the search after each slow turn.
 pub const SLOWEST_KEPT: usize = 4;
 
 const NAME_SHIFT: u32 = 48;
@@ -27,55 +27,55 @@ const TIME_MASK: u64 = (1 << NAME_SHIFT) - 1;
 pub struct FlightRecord {
     /// Wire name of the message, or `closure`, `then`, `hold`, `timer`, `started`, `stopping`.
     pub name: &'static str,
-    /// When it began, since the system was made; where it was not measured, up to a tick of the
-    /// kernel's timer (2 to 10 ms) before.
+    /// Start of the turn, relative to the creation of the system. For an unmeasured turn it can be
+    /// up to one kernel timer tick (2 to 10 ms) too early.
     pub at: Duration,
-    /// How long it took. Turns of an actor whose last ones were short are measured in groups: one
-    /// of them has the mean of its group, or all of its time if the group took 4 ms or more and so
-    /// had a long turn in it; the others have zero. Then none is for the rest of that tick, but one
-    /// in which it ends: what is beyond a tick was in that.
+    /// Duration of the turn. Short turns are measured in groups: the last turn of a group has the
+    /// group's mean (or its total, if that is 4 ms or more), and the others have zero. Once groups
+    /// have their maximum size, all turns have zero for the rest of the timer tick; the turn that
+    /// spans the end of the tick has the elapsed time minus one tick.
     pub took: Duration,
 }
 
-/// A turn that occupied its thread for longer than [`crate::STUCK_AFTER`].
+/// A turn that blocked its thread for longer than [`crate::STUCK_AFTER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// Wire name of the message, or as [`FlightRecord::name`].
+    /// Name of the turn, as in [`FlightRecord::name`].
     pub during: &'static str,
-    /// When it began; the watch may have seen it up to a look later.
+    /// When the watchdog first saw the turn, which is up to one poll interval after its start.
     pub since: Instant,
-    /// How long it took, or has taken when the watch spoke of it last.
+    /// Duration of the turn as of the watchdog's last report.
     pub took: Duration,
-    /// The thread has gone on since.
+    /// Whether the turn has ended.
     pub is_over: bool,
 }
 
-/// What the watch has said of an actor.
+/// The stalls that the watchdog has reported for an actor.
 struct Stalls {
     count: u32,
     last: Stall,
 }
 
-/// Name and start in the first word, nanoseconds in the second.
+/// The first word has the name and start time, the second the duration in nanoseconds.
 type Record = [AtomicU64; 2];
 
 /// Counters and records of one actor.
 pub(crate) struct Flight {
     epoch: Instant,
-    /// Made at the second turn: an actor that has done nothing but start pays one record.
+    /// Allocated at the second turn, so that an actor that has only started needs just one record.
     ring: OnceLock<Box<[Record; FLIGHT_RECORDS]>>,
     first: Record,
     handled: AtomicU64,
     restarts: AtomicU32,
-    /// Made at the first: hardly any actor has one. Written by the watch.
+    /// Allocated at the first stall, because few actors ever stall. Written by the watchdog.
     stalls: OnceLock<Box<Mutex<Stalls>>>,
-    /// The turn that runs now: name and start, or zero.
+    /// Name and start time of the running turn, or zero if there is none.
     busy: AtomicU64,
     slowest: [AtomicU64; SLOWEST_KEPT],
 }
 
-/// Microseconds in the low 48 bits (almost nine years), the name above them. Never zero,
-/// because no name is.
+/// Packs a time into the low 48 bits (almost nine years in microseconds) and the name above it. The
+/// result is never zero, because no name id is.
 fn pack(name: NameId, time: u64) -> u64 {
     name.bits() << NAME_SHIFT | time.min(TIME_MASK)
 }
@@ -98,22 +98,22 @@ impl Flight {
         }
     }
 
-    /// A moment as records have it.
+    /// Converts `at` to microseconds since the creation of the system.
     pub(crate) fn at_us(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.epoch).as_micros() as u64
     }
 
-    /// A turn begins.
+    /// Records the start of a turn.
     pub(crate) fn begin(&self, name: NameId, at_us: u64) {
         self.busy.store(pack(name, at_us), Ordering::Relaxed);
     }
 
-    /// The turn that began was none.
+    /// Discards the turn that was begun, because its message had expired.
     pub(crate) fn cancel(&self) {
         self.busy.store(0, Ordering::Relaxed);
     }
 
-    /// The turn that began is over.
+    /// Records the end of the current turn.
     pub(crate) fn end(&self, name: NameId, took_ns: u64) {
         let begun = self.busy.load(Ordering::Relaxed);
         let number = self.handled.load(Ordering::Relaxed);
@@ -130,8 +130,8 @@ impl Flight {
         }
     }
 
-    /// Keeps `slowest` sorted, one entry per name. An actor that knows fewer messages than are kept
-    /// comes here at every measured turn, and mostly for nothing.
+    /// Updates `slowest`, which is sorted and has one entry per name. For an actor with fewer than
+    /// [`SLOWEST_KEPT`] message types this runs after every measured turn, mostly without effect.
     fn note_slow(&self, name: NameId, took_ns: u64) {
         let mut kept = [0; SLOWEST_KEPT];
         for (kept, word) in kept.iter_mut().zip(&self.slowest) {
@@ -152,7 +152,7 @@ impl Flight {
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The watch has named it: another turn, or the same one again.
+    /// Records a report of the watchdog. `is_new` is false if the same turn was reported before.
     pub(crate) fn note_stall(&self, stall: Stall, is_another: bool) {
         let first = || Box::new(Mutex::new(Stalls { count: 0, last: stall }));
         let stalls = self.stalls.get_or_init(first);
@@ -161,7 +161,7 @@ impl Flight {
         stalls.last = stall;
     }
 
-    /// How many turns the watch has named, and the last one.
+    /// Returns the number of stalled turns and the most recent one.
     pub(crate) fn stalls(&self) -> (u32, Option<Stall>) {
         let Some(stalls) = self.stalls.get() else { return (0, None) };
         let stalls = stalls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -176,7 +176,7 @@ impl Flight {
         self.restarts.load(Ordering::Relaxed)
     }
 
-    /// The turn that runs now, and since when.
+    /// Returns the name of the running turn and how long it has been running.
     pub(crate) fn busy(&self, now: Instant) -> Option<(&'static str, Duration)> {
         let word = self.busy.load(Ordering::Relaxed);
         if word == 0 {
@@ -196,7 +196,7 @@ impl Flight {
             .collect()
     }
 
-    /// The last records, oldest first.
+    /// Returns the most recent records, oldest first.
     pub(crate) fn records(&self) -> Vec<FlightRecord> {
         let end = self.handled();
         let first = end.saturating_sub(FLIGHT_RECORDS as u64);
@@ -210,7 +210,7 @@ impl Flight {
             (number, FlightRecord { name, at: Duration::from_micros(at_us), took })
         };
         let records: Vec<_> = (first..end).map(read).collect();
-        // What was written while we read replaced the oldest; one more may be half written.
+        // Records written during the read replaced the oldest ones; one more may be half written.
         let written = self.handled() - end;
         let lost_before = if written == 0 && self.busy.load(Ordering::Relaxed) == 0 {
             first

@@ -1,22 +1,22 @@
-//! The actor system: refs, mailboxes, supervision, death-watch, the platform.
+//! The actor system: refs, mailboxes, supervision, death watch and the platform.
 //!
-//! It owns the life of actors on one node and the way of a message to one, here or on another node.
-//! An [`Actor`] is a struct with a [`Handler`] per message; a [`System`] spawns it and gives refs:
-//! a [`LocalRef`] where its type is known, an [`ActorRef`] where only the message is, the same type
-//! for a local and a remote receiver. A [`Platform`] gives threads, time, randomness and pools for
-//! blocking work, real or simulated.
+//! This crate manages the actors of one node and delivers messages to local and remote actors. An
+//! [`Actor`] is a struct with one [`Handler`] per message. A [`System`] spawns actors and returns
+//! refs: a [`LocalRef`] knows the actor's type, while an [`ActorRef`] knows only the message type
+//! and works for both local and remote receivers. A [`Platform`] provides threads, time, randomness
+//! and pools for blocking work, either real or simulated.
 //!
-//! What every sender can rely on:
+//! Senders can rely on the following:
 //!
-//! - `tell` says whether the message was accepted. Mailboxes are bounded in messages and bytes.
-//! - `ask` ends by its deadline with one of four outcomes, and tells the truth: *done*, *not
-//!   delivered*, *not started*, *unknown* ([`gantry_wire::AskError`]).
-//! - An asker that gives up does not cancel its message; a passed deadline does.
-//! - A panic is caught, told ([`SystemEvent`]) and answered; the actor is made again under its
-//!   [`Supervision`]; refs and queued messages survive.
+//! - `tell` reports whether the message was accepted. Mailboxes are bounded in messages and bytes.
+//! - `ask` ends by its deadline with one of four outcomes, which is always accurate: *done*, *not
+//!   delivered*, *not started* or *unknown* ([`gantry_wire::AskError`]).
+//! - Dropping an ask does not cancel its message. An expired deadline does.
+//! - A panic is caught, published as a [`SystemEvent`] and reported to the askers. The actor is
+//!   restarted according to its [`Supervision`]; refs and queued messages survive.
 //!
-//! It runs on actix, which nothing of its interface shows. Deliberately absent: virtual machines,
-//! opcodes, storage, sockets (a `Link` is given to it), any clock or randomness but the platform's.
+//! The runtime is built on actix, but no actix type appears in its interface. It opens no sockets
+//! (the caller attaches a `Link`), and takes time and randomness only from the platform.
 //!
 
 #![doc = include_str!("guide.md")]

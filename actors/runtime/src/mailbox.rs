@@ -1,10 +1,9 @@
-//! The mailbox: what senders and the actor share. Bounded in messages and in bytes, without a way
-//! round it.
+//! The mailbox of an actor, strictly bounded in both messages and bytes.
 //!
-//! actix's own mailbox is not used for messages: its bound is per sender and `do_send` ignores it.
-//! Here one lock decides: is the gate open, is there room, must the actor be woken. Room is counted
-//! until a message *starts*; the actor publishes what it has started in two words that only it
-//! writes.
+//! actix's own mailbox is not used, because its bound is per sender and `do_send` ignores it. Here
+//! a sender checks under a single lock whether the mailbox is open, whether it has capacity and
+//! whether the actor must be woken. A message counts against the limits until it *starts*. The
+//! actor publishes how many messages and bytes it has started in two atomics that only it writes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,28 +21,28 @@ use crate::protocol::Protocol;
 use crate::segments::Segments;
 use crate::system::{SpawnOptions, Thread};
 
-/// Messages a mailbox holds by default. A node with 1,000 guests reports to one actor in bursts of
-/// about that size; lower would refuse those, higher lets one stuck actor hoard.
+/// Default mailbox capacity in messages. A node with 1,000 guests sends bursts of about this size
+/// to one actor. A lower value would reject them; a higher one lets a stuck actor hoard memory.
 pub const MAILBOX_MESSAGES: usize = 4096;
 
-/// Bytes a mailbox holds by default. Two of the largest frames fit, so the largest message is never
-/// undeliverable to an idle actor; higher multiplies by the number of actors on a node.
+/// Default mailbox capacity in bytes. It fits two frames of maximum size, so an idle actor can
+/// always receive the largest message. Any increase is multiplied by the number of actors.
 pub const MAILBOX_BYTES: usize = 2 * gantry_wire::FRAME_BYTES_MAX;
 
-/// Slots that an empty queue keeps. Bursts beyond give their memory back when they are over; lower
-/// would allocate on every small burst, higher costs 16 bytes per slot in each idle actor.
+/// Number of slots that an empty queue keeps allocated; the rest is freed after a burst. A lower
+/// value would allocate on every small burst; each slot costs 16 bytes in every idle actor.
 pub(crate) const SLOTS_KEPT: usize = 16;
 
-/// Largest letter, whatever its mailbox may hold. What is charged for one is kept in four bytes;
-/// frames, and so remote messages, are smaller by far.
+/// Maximum size of an entry regardless of the mailbox limits, because its cost is stored in a
+/// `u32`. Frames, and therefore remote messages, are far smaller.
 const LETTER_BYTES_MAX: usize = u32::MAX as usize;
 
-/// How much a mailbox may hold.
+/// The capacity of a mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MailboxLimits {
-    /// Messages that have not started.
+    /// Maximum number of messages that have not started.
     pub messages: usize,
-    /// Their bytes, as [`gantry_wire::Message::cost_bytes`] counts them.
+    /// Maximum total size of these messages, as counted by [`gantry_wire::Message::cost_bytes`].
     pub bytes: usize,
 }
 
@@ -53,7 +52,7 @@ impl Default for MailboxLimits {
     }
 }
 
-/// Why a mailbox did not take a letter.
+/// Why a mailbox rejected an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Full,
@@ -61,9 +60,9 @@ pub(crate) enum Refusal {
         bytes: usize,
         bytes_max: usize,
     },
-    /// Stopped for good; a new actor may live at the path by now.
+    /// The actor has stopped permanently. A new actor may exist at the same path by now.
     Stopped(Arc<str>),
-    /// The sender believes in another incarnation.
+    /// The sender expects a different incarnation.
     OtherIncarnation {
         here: IncarnationId,
     },
@@ -82,19 +81,19 @@ impl Refusal {
     }
 }
 
-/// What an actor is told past its queue.
+/// Requests to stop or fail an actor, which bypass its message queue.
 pub(crate) struct Orders {
     pub(crate) stop: Option<String>,
     pub(crate) fail: Option<String>,
 }
 
-/// What everybody may know of an actor, whatever its type.
+/// The data of an actor that does not depend on its type.
 pub(crate) struct Facts {
     pub(crate) path: ActorPath,
     pub(crate) kind: &'static str,
     pub(crate) parent: Option<ActorPath>,
     pub(crate) incarnation: Option<IncarnationId>,
-    /// Place in the order of spawning; unique in the system.
+    /// Unique within the process, and increasing in spawn order.
     pub(crate) order: u64,
     pub(crate) limits: MailboxLimits,
     pub(crate) thread: Thread,
@@ -130,14 +129,14 @@ impl Facts {
         }
     }
 
-    /// Why a sender that believes in `expected` is wrong. An actor without an incarnation is not an
-    /// entity that moves, and takes everything.
+    /// Returns an error if the sender expects a different incarnation. An actor without an
+    /// incarnation never moves between nodes and accepts every message.
     pub(crate) fn other_incarnation(&self, expected: Option<IncarnationId>) -> Option<Refusal> {
         let here = self.incarnation?;
         (expected? != here).then_some(Refusal::OtherIncarnation { here })
     }
 
-    /// Whether it waits to be made again.
+    /// Whether the actor has failed and is waiting to be restarted.
     pub(crate) fn is_down(&self) -> bool {
         self.down.load(Ordering::Relaxed)
     }
@@ -147,25 +146,25 @@ impl Facts {
     }
 }
 
-/// The shared half of an actor.
+/// The state that an actor shares with its senders.
 pub(crate) struct Mailbox<A: Actor> {
     pub(crate) facts: Facts,
     pub(crate) protocol: Arc<Protocol<A>>,
     queue: Mutex<Queue<A>>,
-    /// Set when orders wait; looked at before every turn.
+    /// Set while signals are pending. Checked before every turn.
     interrupt: AtomicBool,
 }
 
-/// A letter, and what is to be known of it without opening it.
+/// A mailbox entry with cached properties, which saves virtual calls.
 pub(crate) struct Queued<A: Actor> {
-    /// What was charged for it.
+    /// The size that was counted against the byte limit.
     pub(crate) cost_bytes: u32,
     pub(crate) name: NameId,
     pub(crate) has_deadline: bool,
     pub(crate) letter: Box<dyn Letter<A>>,
 }
 
-/// Letters in the order of their turns.
+/// Mailbox entries in the order in which they will be handled.
 pub(crate) type Batch<A> = Segments<Queued<A>>;
 
 struct Queue<A: Actor> {
@@ -173,31 +172,31 @@ struct Queue<A: Actor> {
     admitted: u64,
     admitted_bytes: u64,
     closed: Option<Arc<str>>,
-    /// Whom to wake, and for what.
+    /// The waker of the actor's task. The next field says which events wake it.
     waker: Option<Waker>,
     asleep: Asleep,
     orders: Option<Box<Orders>>,
 }
 
-/// What an actor that is not running waits for.
+/// The events that wake a parked actor.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Asleep {
-    /// It runs, or will look again by itself.
+    /// The actor is running or already scheduled, and needs no wake-up.
     No,
-    /// Messages and orders.
+    /// Messages and signals.
     ForMessages,
-    /// Orders only: it holds, or is down.
+    /// Only signals: the actor is in a hold, at its task limit, or down.
     ForOrders,
 }
 
-/// What looking into the mailbox led to.
+/// The result of checking the mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetched {
-    /// There is something to do.
+    /// The batch has entries.
     Letters,
-    /// There is nothing, and whoever brings something wakes the actor.
+    /// The mailbox is empty.
     Asleep,
-    /// There are orders to follow first.
+    /// Signals must be handled first.
     Orders,
 }
 
@@ -223,7 +222,7 @@ impl<A: Actor> Mailbox<A> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a letter, or gives it back with the reason.
+    /// Queues an entry, or returns it with the reason for the rejection.
     pub(crate) fn push<L: Letter<A> + 'static>(
         &self,
         letter: Box<L>,
@@ -256,14 +255,14 @@ impl<A: Actor> Mailbox<A> {
         Ok(())
     }
 
-    /// Moves everything queued into `batch`, which is empty.
+    /// Moves all queued entries into the empty `batch`, and returns whether there were any.
     pub(crate) fn take(&self, batch: &mut Batch<A>) -> bool {
         self.lock().take(batch)
     }
 
-    /// As [`Mailbox::take`], and says whether the actor sleeps from then on, under the same lock:
-    /// whoever brings something wakes it, also while it works on what it has taken. So one that
-    /// waits for nothing else may sleep after that without looking again.
+    /// Like [`Mailbox::take`], but also tries to park the actor under the same lock, and returns
+    /// whether that succeeded. The next sender then wakes the actor even while it handles the
+    /// batch, so an actor that waits only for messages can sleep afterwards without checking again.
     pub(crate) fn take_and_park(&self, batch: &mut Batch<A>, waker: &Waker) -> (Fetched, bool) {
         let mut queue = self.lock();
         let has_letters = queue.take(batch);
@@ -276,7 +275,7 @@ impl<A: Actor> Mailbox<A> {
         (fetched, is_parked)
     }
 
-    /// A letter has left the queue for good. Called by the actor's thread only.
+    /// Frees the capacity of a started or discarded entry. Only the actor's thread may call it.
     pub(crate) fn settle(&self, cost_bytes: u32) {
         let cost_bytes = u64::from(cost_bytes);
         let started = self.facts.started.load(Ordering::Relaxed);
@@ -285,12 +284,12 @@ impl<A: Actor> Mailbox<A> {
         self.facts.started.store(started + 1, Ordering::Release);
     }
 
-    /// The actor wants to sleep until what `asleep` says. Refused when that is already there.
+    /// Registers `waker` for the given events. Returns `false` if one of them is already pending.
     pub(crate) fn park(&self, asleep: Asleep, waker: &Waker) -> bool {
         self.lock().park(asleep, waker)
     }
 
-    /// Closes the gate if nothing is queued. What was accepted is never lost to passivation.
+    /// Closes the mailbox if it is empty, so that passivation never loses an accepted message.
     pub(crate) fn close_if_empty(&self, why: &str) -> bool {
         let mut queue = self.lock();
         let idle = queue.letters.is_empty() && queue.orders.is_none();
@@ -300,7 +299,7 @@ impl<A: Actor> Mailbox<A> {
         idle
     }
 
-    /// Closes the gate and gives out what was queued.
+    /// Closes the mailbox and returns the queued entries.
     pub(crate) fn close(&self, why: &str) -> Batch<A> {
         let mut queue = self.lock();
         queue.closed.get_or_insert_with(|| why.into());
@@ -309,19 +308,19 @@ impl<A: Actor> Mailbox<A> {
         std::mem::replace(&mut queue.letters, Segments::new())
     }
 
-    /// Whether orders wait: one load, for every turn.
+    /// Whether signals are pending. This is a single load, because it runs before every turn.
     pub(crate) fn interrupted(&self) -> bool {
         self.interrupt.load(Ordering::Acquire)
     }
 
-    /// Takes the orders.
+    /// Takes the pending signals.
     pub(crate) fn orders(&self) -> Option<Box<Orders>> {
         let mut queue = self.lock();
         self.interrupt.store(false, Ordering::Release);
         queue.orders.take()
     }
 
-    /// Changes the orders and wakes the actor; `None` when it has stopped.
+    /// Updates the pending signals and wakes the actor. Returns `None` if the actor has stopped.
     pub(crate) fn order(&self, change: impl FnOnce(&mut Orders)) -> Option<()> {
         let mut queue = self.lock();
         if queue.closed.is_some() {
@@ -334,7 +333,7 @@ impl<A: Actor> Mailbox<A> {
         Some(())
     }
 
-    /// What has not started: messages and bytes.
+    /// Returns the number and the total size in bytes of the messages that have not started.
     pub(crate) fn depth(&self) -> (u64, u64) {
         let queue = self.lock();
         let started = self.facts.started.load(Ordering::Acquire);
@@ -342,15 +341,15 @@ impl<A: Actor> Mailbox<A> {
         (queue.admitted - started, queue.admitted_bytes - started_bytes)
     }
 
-    /// How many messages it has started, if there are more and it waits for nothing else: then it
-    /// runs, or soon will.
+    /// Returns the number of messages started so far if the actor should be running, that is, if it
+    /// has queued messages and waits for nothing else.
     pub(crate) fn due(&self) -> Option<u64> {
         let queue = self.lock();
         let started = self.facts.started.load(Ordering::Acquire);
         (queue.admitted > started && queue.asleep != Asleep::ForOrders).then_some(started)
     }
 
-    /// Has its task run, whatever it waits for.
+    /// Wakes the actor's task regardless of what it is waiting for.
     pub(crate) fn rouse(&self) {
         if let Some(waker) = &self.lock().waker {
             waker.wake_by_ref();
@@ -364,7 +363,7 @@ impl<A: Actor> Mailbox<A> {
 
 impl<A: Actor> Queue<A> {
     fn take(&mut self, batch: &mut Batch<A>) -> bool {
-        // Whoever looks is not asleep, whatever has woken it.
+        // The actor is running, whatever woke it.
         self.asleep = Asleep::No;
         std::mem::swap(&mut self.letters, batch);
         !batch.is_empty()
@@ -385,7 +384,7 @@ impl<A: Actor> Queue<A> {
         true
     }
 
-    /// Under the lock: waking only marks the task, it runs nothing here.
+    /// Safe to call under the lock, because waking only schedules the task.
     fn wake(&mut self) {
         if self.asleep != Asleep::No {
             self.asleep = Asleep::No;

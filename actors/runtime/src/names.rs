@@ -1,17 +1,17 @@
-//! Names of turns as small numbers, so that a flight record fits into two words.
+//! Interning of turn names, so that a flight record fits into two words.
 //!
-//! Owns the one process-wide table. A name is interned when a ref or a protocol is made, never per
-//! message. Numbers never leave the process and never decide anything.
+//! There is one table per process. A name is interned when a ref or a protocol is created, never
+//! per message. The ids are only used for diagnostics and never leave the process.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// A name in the table.
+/// The id of an interned name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NameId(u16);
 
 impl NameId {
-    /// A closure given to `act`.
+    /// A closure queued with [`LocalRef::act`](crate::LocalRef::act).
     pub(crate) const CLOSURE: Self = Self(1);
     /// The continuation of a `spawn_then`.
     pub(crate) const THEN: Self = Self(2);
@@ -21,24 +21,23 @@ impl NameId {
     pub(crate) const TIMER: Self = Self(4);
     /// The factory together with `started`.
     pub(crate) const STARTED: Self = Self(5);
-    /// The hook `stopping`.
+    /// The `stopping` hook.
     pub(crate) const STOPPING: Self = Self(6);
-    /// What did not fit into the table.
+    /// Any name that did not fit into the table.
     const OTHER: Self = Self(7);
-    /// Between the turns of an actor: its queue, its own bookkeeping.
+    /// The time between turns, spent on the queue and on bookkeeping.
     pub(crate) const BETWEEN: Self = Self(8);
 
-    /// The number as it is packed into records.
+    /// Returns the id for packing into a record.
     pub(crate) fn bits(self) -> u64 {
         u64::from(self.0)
     }
 
-    /// The name behind the low sixteen bits of `bits`.
+    /// Returns the id in the low 16 bits of `bits`.
     pub(crate) fn from_bits(bits: u64) -> Self {
         Self((bits & 0xffff) as u16)
     }
 
-    /// The text.
     pub(crate) fn as_str(self) -> &'static str {
         let table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
         let fixed = FIXED.get(usize::from(self.0)).copied();
@@ -48,12 +47,12 @@ impl NameId {
     }
 }
 
-/// Zero names nothing, so that a packed word of zero is no turn.
+/// The predefined names. Id 0 is reserved, so that a packed word of zero means "no turn".
 const FIXED: [&str; 9] =
     ["none", "closure", "then", "hold", "timer", "started", "stopping", "other", "between turns"];
 
-/// Most names. Wire names are constants of the program (a few hundred), so this is only the width
-/// of the field; what comes after is shown as `other`. More would not fit into a flight record.
+/// Maximum number of names, given by the width of the field in a flight record. Further names are
+/// shown as `other`. The program has only a few hundred wire names.
 const NAMES_MAX: usize = u16::MAX as usize - FIXED.len();
 
 struct Table {
@@ -63,7 +62,7 @@ struct Table {
 
 static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), numbers: BTreeMap::new() });
 
-/// The number of a name; the same for the same text as long as the process lives.
+/// Returns the id of `name`, which stays the same for the lifetime of the process.
 pub(crate) fn intern(name: &'static str) -> NameId {
     let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(number) = table.numbers.get(name) {

@@ -1,4 +1,4 @@
-//! What an actor accepts by wire name.
+//! The table of messages that an actor accepts, by wire name.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -16,18 +16,18 @@ use crate::platform::NodeGate;
 use crate::reference::Port;
 use crate::reply::{RemoteWay, Reply};
 
-/// The messages of one kind of actor.
+/// The message types that an actor accepts through path refs and from other nodes.
 pub struct Protocol<A: Actor> {
     entries: BTreeMap<&'static str, Entry<A>>,
 }
 
-/// Who asks from another node; keeps the way back until a mailbox has taken the message.
+/// The reply channel of a remote ask. It stays here until a mailbox has accepted the message.
 pub(crate) struct Asker {
     pub(crate) answer: Option<Answer>,
     pub(crate) gate: Option<Arc<NodeGate>>,
 }
 
-/// Why bytes did not become a letter in a mailbox.
+/// Why an encoded message could not be queued.
 pub(crate) enum Undelivered {
     Refused(Refusal),
     Because(NotDelivered),
@@ -36,7 +36,7 @@ pub(crate) enum Undelivered {
 /// Decodes a message and queues it.
 type Tell<A> = fn(&Mailbox<A>, &[u8], Terms, NameId) -> Result<(), Undelivered>;
 
-/// The same with a way back.
+/// Decodes a message and queues it with a reply channel.
 type AskOf<A> = fn(&Mailbox<A>, &[u8], Terms, NameId, &mut Asker) -> Result<(), Undelivered>;
 
 struct Entry<A: Actor> {
@@ -54,16 +54,16 @@ impl<A: Actor> Default for Protocol<A> {
 }
 
 impl<A: Actor> Protocol<A> {
-    /// Nothing yet.
+    /// Creates a protocol without messages.
     #[must_use]
     pub fn new() -> Self {
         Self { entries: BTreeMap::new() }
     }
 
-    /// Accepts `M` too.
+    /// Adds the message type `M`.
     ///
     /// # Panics
-    /// When another message of this protocol has the same wire name: a mistake in the program.
+    /// If another message of this protocol has the same wire name, which is a programming error.
     #[must_use]
     pub fn on<M: Message>(mut self) -> Self
     where
@@ -81,7 +81,7 @@ impl<A: Actor> Protocol<A> {
         self
     }
 
-    /// The wire names, in order.
+    /// Returns the wire names in sorted order.
     pub fn messages(&self) -> impl Iterator<Item = &'static str> {
         self.entries.keys().copied()
     }
@@ -90,7 +90,7 @@ impl<A: Actor> Protocol<A> {
         self.entries.get(message).map(|entry| entry.access)
     }
 
-    /// Delivers an encoded message that nobody waits for.
+    /// Delivers an encoded tell.
     pub(crate) fn tell(
         mailbox: &Mailbox<A>,
         message: &str,
@@ -101,7 +101,7 @@ impl<A: Actor> Protocol<A> {
         (entry.tell)(mailbox, body, terms, entry.name)
     }
 
-    /// Delivers an encoded message that `asker` waits for.
+    /// Delivers an encoded ask.
     pub(crate) fn ask(
         mailbox: &Mailbox<A>,
         message: &str,
@@ -113,7 +113,7 @@ impl<A: Actor> Protocol<A> {
         (entry.ask)(mailbox, body, terms, entry.name, asker)
     }
 
-    /// An `Arc<dyn Port<M>>` for the `M` of that name, in a box that forgets which.
+    /// Returns a type-erased `Arc<dyn Port<M>>` for the message type with the wire name `message`.
     pub(crate) fn port(mailbox: Arc<Mailbox<A>>, message: &str) -> Option<Box<dyn Any>> {
         let port = mailbox.protocol.entries.get(message)?.port;
         Some(port(mailbox))

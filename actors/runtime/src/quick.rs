@@ -1,9 +1,8 @@
-//! A node in one call, for trying things out: real threads, a QUIC link, an identity made on the
-//! spot.
+//! One-call setup of a node for examples and tests: real threads, a QUIC link and a new identity.
 //!
-//! All nodes started from one directory are one cluster: whoever can read it can be any node. A
-//! real cluster gives each node its own key and certificate over a join token instead, and keeps
-//! the authority's key sealed; nothing of that is here.
+//! All nodes started from one directory form one cluster, and anyone who can read the directory can
+//! impersonate any node. A real cluster instead gives each node its own key and certificate in
+//! exchange for a join token, and keeps the CA key sealed.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,45 +17,45 @@ use uuid::Uuid;
 use crate::platform::{Platform, PlatformError, RealConfig};
 use crate::system::{System, SystemConfig};
 
-/// The one cluster of every quick start; the directory is what keeps two of them apart.
+/// The UUID of every quick-start cluster. Such clusters differ only in their directories.
 const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(0x67616e74_7279_4000_8000_717569636b00));
 
 /// A running node.
 #[derive(Debug)]
 pub struct QuickNode {
-    /// Its actors.
+    /// The actor system of the node.
     pub system: System,
-    /// Where it listens.
+    /// The address that the node listens on.
     pub addr: SocketAddr,
 }
 
 /// Why a quick start failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QuickError {
-    /// No threads.
+    /// The threads could not be started.
     #[error("cannot start the platform")]
     Platform(#[source] PlatformError),
-    /// No identity in the directory, and none can be made.
+    /// The node's identity could not be loaded or created.
     #[error("cannot make an identity in {dir}")]
     Identity {
-        /// The directory.
+        /// The directory of the cluster.
         dir: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         #[source]
         source: IdentityError,
     },
-    /// No link.
+    /// The QUIC link could not be started.
     #[error("cannot start the link")]
     Link(#[source] StartError),
 }
 
 impl QuickNode {
-    /// Starts node number `n` of the cluster in `dir`, on a free port of the loopback address. The
-    /// first start makes the cluster. Another start of the same node is the same node again, in a
-    /// new boot.
+    /// Starts node `n` of the cluster in `dir` on a free loopback port. The first start creates the
+    /// cluster. Starting the same `n` again restarts that node with a new boot id.
     ///
     /// # Errors
-    /// When threads, files or sockets are refused.
+    /// [`QuickError::Platform`], [`QuickError::Identity`] or [`QuickError::Link`] if the threads,
+    /// the identity files or the socket cannot be created.
     pub fn start(dir: &Path, n: u64) -> Result<Self, QuickError> {
         let platform = Platform::real(RealConfig::default()).map_err(QuickError::Platform)?;
         let node = Self::node_id(n);
@@ -81,13 +80,13 @@ impl QuickNode {
         Ok(Self { system, addr })
     }
 
-    /// The id of node number `n`.
+    /// Returns the id of node `n`.
     #[must_use]
     pub fn node_id(n: u64) -> NodeId {
         NodeId(Uuid::from_u128(u128::from(n)))
     }
 
-    /// Makes another node known: where it listens.
+    /// Tells this node that node `n` listens on `addr`.
     pub fn know(&self, n: u64, addr: SocketAddr) {
         if let Some(link) = self.system.link() {
             link.know(Self::node_id(n), vec![addr]);

@@ -1,4 +1,4 @@
-//! Refs: [`LocalRef`] to an actor in this process, [`ActorRef`] to one wherever it lives.
+//! Actor references: [`LocalRef`] for an actor in this process, [`ActorRef`] for one on any node.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,16 +16,16 @@ use crate::names::{NameId, intern};
 use crate::reply::{Ask, Reply, Slot};
 use crate::system::{Place, System};
 
-/// Accepts messages of one type for an actor whose type is not known here.
+/// A mailbox that accepts messages of type `M`, with the actor's type erased.
 pub(crate) trait Port<M: Message>: Send + Sync {
-    /// Queues the letter, or gives it back.
+    /// Queues the entry, or returns it with the reason for the rejection.
     fn post(&self, letter: Box<MessageLetter<M>>) -> Result<(), Returned<M>>;
 
-    /// Whose port it is.
+    /// Returns the metadata of the receiving actor.
     fn facts(&self) -> &Facts;
 }
 
-/// A letter that was not accepted, and why.
+/// A rejected entry with the reason.
 pub(crate) type Returned<M> = (Refusal, Box<MessageLetter<M>>);
 
 impl<A: Handler<M>, M: Message> Port<M> for Mailbox<A> {
@@ -38,8 +38,8 @@ impl<A: Handler<M>, M: Message> Port<M> for Mailbox<A> {
     }
 }
 
-/// A ref to an actor of known type in this process. Stays good across restarts; when the actor has
-/// stopped for good it says so.
+/// A ref to an actor of known type in this process. It stays valid across restarts. Once the actor
+/// has stopped permanently, sends fail with `NotDelivered::Stopped`.
 pub struct LocalRef<A: Actor> {
     mailbox: Arc<Mailbox<A>>,
 }
@@ -61,7 +61,7 @@ impl<A: Actor> LocalRef<A> {
         Self { mailbox }
     }
 
-    /// Where the actor lives.
+    /// Returns the path of the actor.
     #[must_use]
     pub fn path(&self) -> &ActorPath {
         &self.mailbox.facts.path
@@ -70,7 +70,8 @@ impl<A: Actor> LocalRef<A> {
     /// Queues a closure that runs as one turn of the actor.
     ///
     /// # Errors
-    /// When the mailbox is full or the actor has stopped; the closure is dropped unrun.
+    /// [`NotDelivered::MailboxFull`], [`NotDelivered::TooLarge`] or [`NotDelivered::Stopped`]. The
+    /// closure is dropped without being run.
     pub fn act<F>(&self, closure: F) -> Result<(), NotDelivered>
     where
         F: FnOnce(&mut A, &mut Context<A>) + Send + 'static,
@@ -79,7 +80,8 @@ impl<A: Actor> LocalRef<A> {
         self.mailbox.push(letter).map_err(|(why, _)| why.outcome(self.path()))
     }
 
-    /// A ref for one type of message, bound to this actor: it does not follow the path elsewhere.
+    /// Returns a ref for messages of type `M`. It is bound to this actor and does not follow the
+    /// path to another actor or node.
     #[must_use]
     pub fn to<M: Message>(&self) -> ActorRef<M>
     where
@@ -89,7 +91,7 @@ impl<A: Actor> LocalRef<A> {
     }
 }
 
-/// A ref for one type of message to an actor here or on another node.
+/// A ref for sending messages of type `M` to a local or remote actor.
 pub struct ActorRef<M: Message> {
     name: NameId,
     target: Target<M>,
@@ -98,7 +100,7 @@ pub struct ActorRef<M: Message> {
 enum Target<M: Message> {
     /// One actor in this process.
     Pinned(Arc<dyn Port<M>>),
-    /// Whoever is at the path, looked up at each send.
+    /// The actor that is currently at the path, resolved at each send.
     Path(Arc<PathTarget<M>>),
     /// The path on a given node.
     Node(Arc<NodeTarget>),
@@ -107,7 +109,7 @@ enum Target<M: Message> {
 struct PathTarget<M: Message> {
     system: System,
     path: ActorPath,
-    /// The local actor met last; asked first, as long as it lives.
+    /// The local actor that was last resolved. It is tried first until it stops.
     known: Mutex<Option<Arc<dyn Port<M>>>>,
 }
 
@@ -142,7 +144,7 @@ impl<M: Message> std::fmt::Debug for ActorRef<M> {
     }
 }
 
-/// Where one send goes.
+/// The resolved destination of a send.
 enum Route<M: Message> {
     Local(Arc<dyn Port<M>>),
     Node(NodeId),
@@ -159,7 +161,7 @@ impl<M: Message> ActorRef<M> {
         Self { name: intern(M::WIRE_NAME), target: Target::Node(Arc::new(target)) }
     }
 
-    /// The path of the receiver.
+    /// Returns the path of the receiver.
     #[must_use]
     pub fn path(&self) -> &ActorPath {
         match &self.target {
@@ -169,11 +171,12 @@ impl<M: Message> ActorRef<M> {
         }
     }
 
-    /// Sends without waiting. `Ok` says that a mailbox here, or the queue to the other node, has
-    /// taken it.
+    /// Sends a message without waiting for a reply. `Ok` means that a local mailbox or the send
+    /// queue to the other node has accepted it.
     ///
     /// # Errors
-    /// When it was not taken: nothing has happened then.
+    /// A [`NotDelivered`] variant such as `MailboxFull`, `Stopped`, `NoSuchActor` or `Unreachable`.
+    /// The message has then had no effect.
     pub fn tell(&self, message: M) -> Result<(), NotDelivered> {
         if let Target::Pinned(port) = &self.target {
             let letter = self.letter(message, Reply::sink(), Terms::PLAIN);
@@ -182,11 +185,11 @@ impl<M: Message> ActorRef<M> {
         self.tell_with(message, &AskOptions::within(TELL_DEADLINE))
     }
 
-    /// [`ActorRef::tell`] with something beside the message; `options.timeout` is how long it is
-    /// worth handling.
+    /// Like [`ActorRef::tell`], with metadata. The message is dropped if it has not started within
+    /// `options.timeout`.
     ///
     /// # Errors
-    /// As [`ActorRef::tell`].
+    /// The same as for [`ActorRef::tell`].
     pub fn tell_with(&self, message: M, options: &AskOptions) -> Result<(), NotDelivered> {
         if let Some(target) = self.elsewhere() {
             let envelope = envelope(&target.path, &message, options)?;
@@ -203,13 +206,13 @@ impl<M: Message> ActorRef<M> {
         }
     }
 
-    /// Sends, and waits for the answer at most `timeout`. It is sent before this returns, so order
-    /// is that of the calls.
+    /// Sends a message and returns a future that waits up to `timeout` for the reply. The message
+    /// is sent before this returns, so messages are ordered by call, not by first poll.
     pub fn ask(&self, message: M, timeout: Duration) -> Ask<M::Reply> {
         self.ask_with(message, AskOptions::within(timeout))
     }
 
-    /// [`ActorRef::ask`] with something beside the message.
+    /// Like [`ActorRef::ask`], with metadata.
     pub fn ask_with(&self, message: M, options: AskOptions) -> Ask<M::Reply> {
         if let Some(NodeTarget { system, path, node }) = self.elsewhere() {
             return ask_away(system, *node, path, &message, &options).unwrap_or_else(Ask::failed);
@@ -227,7 +230,7 @@ impl<M: Message> ActorRef<M> {
         }
     }
 
-    /// When a wait that begins now is over.
+    /// Returns the deadline for a timeout that starts now.
     fn deadline(&self, timeout: Duration) -> Instant {
         let pace = match &self.target {
             Target::Pinned(port) => port.facts().pace,
@@ -237,7 +240,7 @@ impl<M: Message> ActorRef<M> {
         instant_after(pace.start_of_wait(timeout), timeout)
     }
 
-    /// The node that a ref names, if it is another: nothing that only a mailbox needs is made then.
+    /// Returns the target if the ref names another node, in which case no mailbox entry is needed.
     fn elsewhere(&self) -> Option<&NodeTarget> {
         match &self.target {
             Target::Node(target) if target.node != target.system.node() => Some(target),
@@ -249,7 +252,7 @@ impl<M: Message> ActorRef<M> {
         Box::new(MessageLetter { message, reply, terms, name: self.name })
     }
 
-    /// Queues the letter here, or says where it has to go.
+    /// Queues the entry locally, or returns the message with the node that it must be sent to.
     fn send(
         &self,
         letter: Box<MessageLetter<M>>,
@@ -261,7 +264,7 @@ impl<M: Message> ActorRef<M> {
                 Ok(Sent::Here)
             }
             Target::Path(target) => target.send(letter, options),
-            // Another node was met before: see `elsewhere`.
+            // This is the local node, because callers have already checked `elsewhere`.
             Target::Node(target) => PathTarget::here(&target.system, &target.path, letter, options),
         }
     }
@@ -303,7 +306,7 @@ impl<M: Message> PathTarget<M> {
         }
     }
 
-    /// To the actor at `path` in this process, whatever the router says.
+    /// Sends to the local actor at `path`, ignoring the router.
     fn here(
         system: &System,
         path: &ActorPath,
@@ -324,7 +327,7 @@ fn route<M: Message>(system: &System, path: &ActorPath) -> Result<Route<M>, NotD
     }
 }
 
-/// The port for `M` out of the box in which the directory hands it out.
+/// Downcasts the type-erased port that the directory returns.
 fn typed<M: Message>(
     port: Option<Box<dyn Any>>,
     path: &ActorPath,
@@ -396,7 +399,7 @@ fn envelope<M: Message>(
     })
 }
 
-/// Whole milliseconds, rounded up: the shortest wait must not become none.
+/// Converts to milliseconds, rounding up so that a short timeout does not become zero.
 fn deadline_ms(timeout: Duration) -> u32 {
     u32::try_from(timeout.as_micros().div_ceil(1000)).unwrap_or(u32::MAX)
 }

@@ -1,8 +1,8 @@
-//! The way back of an ask: [`Reply`] at the handler, [`Ask`] at the asker, one slot between them.
+//! Replies to asks: the handler holds a [`Reply`], the asker an [`Ask`], and they share a slot.
 //!
-//! The slot knows how far the message has come, so that whoever ends the conversation (the handler,
-//! the asker's timer, a panic, a stop) can say truthfully which of the four outcomes it is. An
-//! asker that gives up takes nothing out of the queue: only a passed deadline does.
+//! The slot records whether the message is queued, started or finished. Whatever ends the ask (the
+//! handler, the asker's timer, a panic or a stop) can therefore report the correct outcome.
+//! Dropping an ask does not remove its message from the queue; only an expired deadline does.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -23,7 +23,7 @@ const QUEUED: u8 = 0;
 const STARTED: u8 = 1;
 const ENDED: u8 = 2;
 
-/// What the two ends share.
+/// The state shared by a local [`Reply`] and its [`Ask`].
 pub(crate) struct Slot<R> {
     stage: AtomicU8,
     asker_waits: AtomicBool,
@@ -60,29 +60,29 @@ impl<R> Slot<R> {
     }
 }
 
-/// The right to answer one ask, once. For a tell it is a sink.
+/// A one-shot handle for answering an ask. For a tell, it discards the answer.
 ///
-/// Dropped unsent, the asker learns that the outcome is unknown.
+/// If it is dropped without sending, the ask fails with `AskError::Unknown`.
 #[must_use = "dropping a reply tells the asker that the outcome is unknown"]
 pub struct Reply<R: Send + 'static> {
     way: Way<R>,
 }
 
-/// Where an answer goes.
+/// Where a reply is sent.
 enum Way<R> {
-    /// Nowhere: a tell, or answered.
+    /// Nowhere: the message is a tell or has already been answered.
     Sink,
     Local(Arc<Slot<R>>),
-    /// Boxed: every letter has room for a way back, most have none or a local one.
+    /// Boxed to keep mailbox entries small, because most have no reply target or a local one.
     Remote(Box<RemoteWay<R>>),
 }
 
-/// The way to an asker on another node: no slot, no future and no task between the handler and the
-/// link's queue.
+/// The reply target of an ask from another node. The handler writes directly to the link's queue,
+/// without a slot, future or task in between.
 pub(crate) struct RemoteWay<R> {
     pub(crate) answer: Answer,
     pub(crate) encode: fn(&R) -> Result<Bytes, CodecError>,
-    /// A crashed node says nothing, not even that its handlers are gone.
+    /// Set in simulations. A crashed node must send nothing, not even errors for dropped replies.
     pub(crate) gate: Option<Arc<NodeGate>>,
 }
 
@@ -94,7 +94,7 @@ impl<R> RemoteWay<R> {
         }
         let encoded = result.and_then(|value| {
             encode(&value).map_err(|error| {
-                // The effect may have happened; only its description cannot travel.
+                // The message may have taken effect; only its reply cannot be encoded.
                 let why = ErrorChain(&error).to_string();
                 AskError::Unknown(format!("its answer cannot be sent: {why}"))
             })
@@ -104,7 +104,7 @@ impl<R> RemoteWay<R> {
 }
 
 impl<R: Send + 'static> Reply<R> {
-    /// The reply of a tell: nobody listens.
+    /// Returns a reply handle that discards the answer, as for a tell.
     pub fn sink() -> Self {
         Self { way: Way::Sink }
     }
@@ -117,7 +117,7 @@ impl<R: Send + 'static> Reply<R> {
         Self { way: Way::Remote(Box::new(way)) }
     }
 
-    /// The link's answer back, of a message that no mailbox took.
+    /// Returns the link's reply channel after a mailbox has rejected the message.
     pub(crate) fn into_answer(mut self) -> Option<Answer> {
         match self.take() {
             Way::Remote(way) => Some(way.answer),
@@ -129,7 +129,7 @@ impl<R: Send + 'static> Reply<R> {
         std::mem::replace(&mut self.way, Way::Sink)
     }
 
-    /// Answers.
+    /// Sends the answer to the asker.
     pub fn send(mut self, value: R) {
         match self.take() {
             Way::Sink => {}
@@ -141,7 +141,7 @@ impl<R: Send + 'static> Reply<R> {
         }
     }
 
-    /// Whether somebody still waits for the answer.
+    /// Whether the asker is still waiting for the answer.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         match &self.way {
@@ -151,7 +151,7 @@ impl<R: Send + 'static> Reply<R> {
         }
     }
 
-    /// The message's turn has come at `now`: whether it may start.
+    /// Marks the message as started. Returns `false` if it has expired, and tells the asker so.
     pub(crate) fn begin(&mut self, now: Instant, deadline: Option<Instant>) -> bool {
         let late = deadline.is_some_and(|deadline| now >= deadline);
         let begun = !late
@@ -166,13 +166,13 @@ impl<R: Send + 'static> Reply<R> {
         begun
     }
 
-    /// Ends the conversation of a message that was never started.
+    /// Fails the ask with `NotStarted`.
     fn refuse(&mut self, why: &str) {
         let refusal = || Err(AskError::NotStarted(why.to_owned()));
         match self.take() {
             Way::Sink => {}
             Way::Local(slot) if slot.advance(QUEUED, ENDED) => slot.resolve(refusal()),
-            // Its asker has given up and knows why.
+            // The asker has already timed out with the same outcome.
             Way::Local(_) => {}
             Way::Remote(way) => way.send(refusal()),
         }
@@ -192,7 +192,7 @@ impl<R: Send + 'static> Drop for Reply<R> {
             let why = ending_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
             self.refuse(&why);
         } else if std::thread::panicking() && in_turn() {
-            // The panic's text is not known while it unwinds: the turn that catches it says it.
+            // The panic message is not available while unwinding, so `catch` sends the error later.
             UNANSWERED.with_borrow_mut(|list| list.push(Box::new(way)));
         } else {
             let why = ending_reason().unwrap_or_else(|| "handler ended without an answer".into());
@@ -207,7 +207,7 @@ impl<R: Send + 'static> std::fmt::Debug for Reply<R> {
     }
 }
 
-/// A way back whose reply type is forgotten.
+/// A reply target with the reply type erased.
 trait Unanswered {
     fn unknown(self: Box<Self>, why: String);
 }
@@ -227,9 +227,9 @@ impl<R> Unanswered for Way<R> {
 }
 
 thread_local! {
-    /// Replies dropped by the panic that unwinds through a turn of this thread.
+    /// Replies that were dropped while a panic unwinds through a turn on this thread.
     static UNANSWERED: RefCell<Vec<Box<dyn Unanswered>>> = const { RefCell::new(Vec::new()) };
-    /// Why replies are being dropped just now.
+    /// The reason to report for replies that are dropped right now.
     static ENDING: RefCell<Option<String>> = const { RefCell::new(None) };
     static TURNS: Cell<u32> = const { Cell::new(0) };
 }
@@ -242,9 +242,9 @@ fn in_turn() -> bool {
     TURNS.try_with(|turns| turns.get() > 0).unwrap_or(false)
 }
 
-/// Runs `f`; replies that are dropped meanwhile carry `reason`.
+/// Runs `f`. Replies that are dropped meanwhile report `reason` to their askers.
 pub(crate) fn ending_with<T>(reason: &str, f: impl FnOnce() -> T) -> T {
-    /// Puts the former reason back, also when `f` panics.
+    /// Restores the previous reason, even if `f` panics.
     struct Restore(Option<String>);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -255,7 +255,7 @@ pub(crate) fn ending_with<T>(reason: &str, f: impl FnOnce() -> T) -> T {
     f()
 }
 
-/// A panic that [`catch`] has stopped.
+/// A panic caught by [`catch`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub(crate) struct Panic {
@@ -263,7 +263,7 @@ pub(crate) struct Panic {
     pub(crate) text: String,
 }
 
-/// Runs code of an actor. A panic becomes an error, also for the askers that it leaves behind.
+/// Runs actor code and turns a panic into an error, which is also sent to the affected askers.
 pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
     TURNS.set(TURNS.get() + 1);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(f));
@@ -272,7 +272,7 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
         Ok(value) => Ok(value),
         Err(payload) => {
             let text = panic_text(payload.as_ref());
-            // A payload may panic in its own destructor; that one has no one left to tell.
+            // The payload's destructor may panic too. There is nobody to report that panic to.
             drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))));
             for way in UNANSWERED.take() {
                 way.unknown(format!("the handler panicked: {text}"));
@@ -283,8 +283,8 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
 }
 
 fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
-    /// Longest text kept of a panic. It travels to every asker and into the log; a whole structure
-    /// printed by an assertion would flood both. Lower would cut ordinary messages.
+    /// Maximum length of a panic message. It goes to every asker and into the log, which a large
+    /// structure printed by an assertion would flood. A lower value would cut ordinary messages.
     const TEXT_BYTES_MAX: usize = 1024;
     let text = payload
         .downcast_ref::<&str>()
@@ -294,20 +294,20 @@ fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// An ask on its way; resolves to the reply or to one of the other three outcomes.
+/// A pending ask, which resolves to the reply or to an [`AskError`].
 ///
-/// It has been sent when you hold this; polling only waits. Dropping it gives up waiting and
-/// nothing else.
+/// The message has already been sent, so polling only waits. Dropping the future does not cancel
+/// the message.
 #[must_use = "the answer is lost unless this is awaited"]
 pub struct Ask<R: Send + 'static>(AskState<R>);
 
-/// Reads an encoded answer.
+/// Decodes a reply.
 type Decode<R> = fn(&[u8]) -> Result<R, AskError>;
 
 enum AskState<R> {
     Failed(AskError),
     Local(LocalAsk<R>),
-    /// The link's answer, and how to read it.
+    /// The link's future for the encoded reply, and its decoder.
     Remote(BoxFuture<'static, Result<Bytes, AskError>>, Decode<R>),
     Done,
 }
@@ -318,8 +318,8 @@ struct LocalAsk<R> {
     patience: Patience,
 }
 
-/// The timer of a local ask is armed late: most answers are there after one turn of the scheduler,
-/// and arming a timer costs more than the whole rest of the ask.
+/// The timer of a local ask. It is armed only after one yield, because most replies have arrived by
+/// then and arming a timer costs more than all the rest of the ask.
 enum Patience {
     Fresh,
     Yielded,
@@ -342,7 +342,7 @@ impl<R: Send + 'static> Ask<R> {
         Self(AskState::Remote(answer, decode))
     }
 
-    /// Why it was refused at once, if it was.
+    /// Returns the error if the message was rejected immediately.
     #[must_use]
     pub fn refusal(&self) -> Option<&NotDelivered> {
         match &self.0 {
@@ -376,7 +376,7 @@ impl<R> LocalAsk<R> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         if matches!(self.patience, Patience::Fresh) {
             self.patience = Patience::Yielded;
-            // It is polled again in any case: nobody needs to wake it before.
+            // Yield once. The task wakes itself, so there is no need to register the waker yet.
             if self.slot.stage.load(Ordering::Acquire) != ENDED {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -408,7 +408,7 @@ impl<R> LocalAsk<R> {
         None
     }
 
-    /// The deadline passed: whether it had started decides what that means.
+    /// Returns the outcome after the deadline, which depends on whether the message had started.
     fn give_up(&self) -> Result<R, AskError> {
         self.slot.asker_waits.store(false, Ordering::Release);
         if self.slot.advance(QUEUED, ENDED) {

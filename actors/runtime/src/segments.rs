@@ -1,20 +1,20 @@
-//! A queue in segments: what lies in a mailbox.
+//! A segmented FIFO queue for mailbox entries.
 //!
-//! One ring that doubles would copy everything it holds at each doubling, ask the allocator for
-//! ever larger pieces in the middle of a burst, and give them back after it. Here a burst takes
-//! small pieces one by one, and each goes back as soon as it is worked off.
+//! A single ring buffer would copy all entries each time it doubles, and would allocate ever larger
+//! blocks during a burst. This queue allocates small segments instead, and frees each one as soon
+//! as it is drained.
 
 use std::collections::VecDeque;
 
-/// Places per segment. Lower asks the allocator more often; higher takes pieces that it does not
-/// keep at hand (a segment of letters has 768 bytes, and it keeps up to a kilobyte).
+/// Slots per segment. A lower value allocates more often. A higher one misses the allocator's cache
+/// of blocks up to 1 KiB (a segment of mailbox entries has 768 bytes).
 const SEGMENT: usize = 32;
 
-/// First in, first out.
+/// A FIFO queue made of fixed-size segments.
 pub(crate) struct Segments<T> {
-    /// The head; all of it, if there are no more than fit in.
+    /// The head segment, which is the only one while the queue is short.
     first: VecDeque<T>,
-    /// What follows. None of these is empty.
+    /// The following segments. None of them is empty.
     more: VecDeque<VecDeque<T>>,
 }
 
@@ -49,7 +49,7 @@ impl<T> Segments<T> {
         self.first.pop_front()
     }
 
-    /// Gives back what an empty queue does not need, but for so many places.
+    /// Frees the memory of an empty queue, except for `capacity` slots.
     #[inline]
     pub(crate) fn shrink_to(&mut self, places: usize) {
         if self.first.capacity() > places {

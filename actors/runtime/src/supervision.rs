@@ -1,47 +1,47 @@
-//! Supervision as data, and the pure part of deciding what a crash leads to.
+//! Supervision policies, and the decision whether a failed actor is restarted.
 //!
-//! Each actor is supervised by the runtime itself according to its own [`Supervision`]: there are
-//! no supervisor actors to write. A parent is only a name to which a failure escalates, and whose
-//! end stops its children.
+//! The runtime itself supervises each actor according to its [`Supervision`], so there are no
+//! supervisor actors to write. A parent is just a path: failures escalate to it, and its children
+//! stop when it ends.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Where a failure goes that restarts did not cure.
+/// What happens when an actor exceeds its restart limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Escalation {
-    /// The parent fails in turn, under its own supervision. Without a live parent, as `Report`.
+    /// The parent fails too, under its own policy. Without a live parent, the same as `Report`.
     #[default]
     Parent,
-    /// The actor is stopped, and a [`crate::SystemEvent`] says so.
+    /// The actor is stopped, and [`crate::SystemEvent::Escalated`] is published.
     Report,
 }
 
-/// How long to wait before an actor is made again: doubled with each failure in the window.
+/// The delay before a restart, which doubles with each failure in the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
-    /// After the first failure.
+    /// The delay after the first failure.
     pub first: Duration,
-    /// At most.
+    /// The maximum delay.
     pub max: Duration,
 }
 
-/// First wait after a failure. An actor that fails once is back before its askers give up; zero
-/// would let a broken one spin its thread until the restart limit.
+/// Default delay after the first failure. An actor that fails once is back before its askers time
+/// out. With zero, a broken actor would keep its thread busy until the restart limit.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 
-/// Longest wait between two attempts. Lower would hammer a broken device, higher would leave an
-/// entity dead long after its trouble went away.
+/// Default maximum delay between restarts. A lower value would hammer a broken device; a higher one
+/// would leave an actor down long after the cause is gone.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Failures tolerated in [`RESTARTS_WINDOW`]. Lower would give up on a device that hiccups, higher
-/// would hide an actor that cannot live.
+/// Default number of restarts allowed within [`RESTARTS_WINDOW`]. A lower value would give up on a
+/// device with a transient problem; a higher one would hide an actor that always fails.
 pub const RESTARTS_MAX: u32 = 5;
 
-/// The window in which failures are counted. With the waits above an actor that fails at once every
-/// time uses up its restarts within a second, well inside; a shorter window would never fill.
+/// Default window in which failures are counted. It must be long enough to reach the limit: with
+/// the default delays, an actor that always fails immediately does so within a second.
 pub const RESTARTS_WINDOW: Duration = Duration::from_secs(60);
 
 impl Default for Backoff {
@@ -51,7 +51,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The wait before restart number `n` (from one) in the window.
+    /// Returns the delay before the `n`th restart in the window, counting from 1.
     #[must_use]
     pub fn wait(&self, n: u32) -> Duration {
         let doubled = 2_u32.saturating_pow(n.saturating_sub(1));
@@ -59,16 +59,16 @@ impl Backoff {
     }
 }
 
-/// What happens when an actor fails.
+/// The restart policy of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Supervision {
-    /// How many restarts are allowed within `window`; one more is stopped and escalated.
+    /// Number of restarts allowed within `window`. One more failure stops the actor and escalates.
     pub restarts_max: u32,
-    /// The window.
+    /// The sliding window in which failures are counted.
     pub window: Duration,
-    /// How long to wait before each.
+    /// The delay before each restart.
     pub backoff: Backoff,
-    /// What follows when the limit is passed.
+    /// What happens when the limit is exceeded.
     pub escalation: Escalation,
 }
 
@@ -83,12 +83,12 @@ impl Default for Supervision {
     }
 }
 
-/// What a failure leads to.
+/// Whether a failed actor is restarted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Make it again after this wait.
+    /// Restart the actor after this delay.
     Restart(Duration),
-    /// The limit is passed.
+    /// The restart limit is exceeded.
     GiveUp,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct RestartHistory {
 }
 
 impl RestartHistory {
-    /// A failure at `now`.
+    /// Records a failure at `now` and decides whether to restart the actor.
     pub(crate) fn fail(&mut self, now: Instant, rules: &Supervision) -> Verdict {
         while self.at.front().is_some_and(|at| now.saturating_duration_since(*at) >= rules.window) {
             self.at.pop_front();

@@ -1,4 +1,4 @@
-//! The four outcomes are told truthfully.
+//! Tests that an ask reports the correct one of its four outcomes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Futures, holds and timers of an actor.
+//! Tests of an actor's futures, holds and timers.
 
 use std::time::Duration;
 

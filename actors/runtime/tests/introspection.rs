@@ -1,4 +1,4 @@
-//! Live actors can be looked at, stuck ones too.
+//! Tests of the actor list and the flight recorder.
 
 use gantry_runtime::{Escalation, SpawnOptions, Supervision, Thread, simulate};
 

@@ -1,4 +1,4 @@
-//! Mailboxes are bounded, and the bound has no way round it.
+//! Tests of mailbox limits and of fairness between actors.
 
 use std::task::Poll;
 
@@ -97,10 +97,10 @@ fn a_flooded_actor_lets_its_neighbours_run() {
     });
 }
 
-/// More than an actor handles before it lets others run.
+/// More messages than an actor handles in one poll.
 const FLOOD: u64 = 200;
 
-/// Lets those run that are to run already, and nobody a second time.
+/// Yields so that each task that is already scheduled runs exactly once.
 async fn one_turn_of_others() {
     let mut is_over = false;
     std::future::poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! The guarantees of the runtime, one test each. All on simulated nodes but where threads matter.
+//! Tests of the runtime's guarantees. They use simulated nodes unless real threads matter.
 
 mod asks;
 mod futures;

@@ -1,4 +1,4 @@
-//! An idle actor is small: mailbox, supervision, registry entry and all.
+//! Measures the memory of an idle actor, including its mailbox and directory entry.
 
 #![cfg(target_os = "linux")]
 
@@ -6,7 +6,7 @@ use gantry_runtime::{Actor, Platform, Protocol, SpawnOptions, System, SystemConf
 use gantry_wire::{ActorPath, BootId, NodeId};
 use uuid::Uuid;
 
-/// What design.md section 12 asks for.
+/// The budget from design.md, section 12.
 const IDLE_ACTOR_BYTES_MAX: usize = 1536;
 
 const N_ACTORS: usize = 50_000;
@@ -20,7 +20,7 @@ impl Actor for Idle {
     }
 }
 
-/// Resident memory of this process.
+/// Returns the resident memory of this process.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("procfs");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a VmRSS line");
@@ -39,7 +39,7 @@ fn an_idle_actor_is_small() {
             let path = ActorPath::new(&format!("/idle/{n}")).expect("valid");
             system.spawn(path, SpawnOptions::default(), || Idle).expect("a free path");
             if n % 100 == 0 {
-                // Lets them start, so that the queue of spawns is not measured too.
+                // Let the actors start, so that the spawn queue is not included in the measurement.
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             }
         }

@@ -1,4 +1,4 @@
-//! Simulated nodes on the simulated network of the link: the same seed twice, a crash and a return.
+//! Tests on the simulated network: determinism, node crashes and bulk streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::rig::*;
 
-/// Starts node `n` of three in its boot number `boot`, with a probe.
+/// Starts boot number `boot` of node `n` (1 to 3), with a probe actor.
 fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, diary: &Diary) -> System {
     let platform = Platform::simulated(seed * 100 + n * 10 + boot);
     let node = node_id(u128::from(n));
@@ -39,7 +39,7 @@ fn crash(net: &SimNetwork, system: &System) {
     system.platform().sim_node().expect("simulated").crash();
 }
 
-/// Asks around for a while: notes and panics, drawn from the node's own randomness.
+/// Sends `Note` and `Break` asks to random nodes, using the node's own RNG, and logs the outcomes.
 async fn talk(system: System, diary: Diary, start: Instant) {
     for round in 0..40 {
         let draw = system.platform().random_u64();
@@ -58,8 +58,8 @@ async fn talk(system: System, diary: Diary, start: Instant) {
     }
 }
 
-/// Three nodes that talk over a rough network while one crashes and comes back; and everything that
-/// was seen of it, above and below the link.
+/// Runs three nodes on a lossy network while one crashes and restarts. Returns the event log and
+/// the network trace.
 fn run(seed: u64) -> (Vec<String>, Vec<TraceEvent>) {
     simulate(async move {
         let begun = Instant::now();
@@ -138,7 +138,7 @@ fn watchers_hear_of_a_crash_by_silence_and_of_the_return_for_sure() {
     });
 }
 
-/// Node, boot, and how sure it is that it is down; `None` for up.
+/// Converts an event to node, boot and certainty. The certainty is `None` if the node is up.
 fn told(event: PeerEvent) -> (NodeId, BootId, Option<Certainty>) {
     match event {
         PeerEvent::Up(peer) => (peer.node, peer.boot, None),
@@ -146,7 +146,7 @@ fn told(event: PeerEvent) -> (NodeId, BootId, Option<Certainty>) {
     }
 }
 
-/// A volume that is sent somewhere else.
+/// A kind of bulk stream whose header is a volume name.
 struct Volume;
 
 impl BulkKind for Volume {

@@ -1,4 +1,4 @@
-//! Real nodes over QUIC: what runs on the network thread, and what must not hold it up.
+//! Tests of real nodes over QUIC, in particular that a busy actor does not block the network.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use gantry_wire::AskError;
 
 use crate::rig::*;
 
-/// Longest wait for another thread. Only a failure takes as long.
+/// Timeout for waiting on another thread. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A deadline that is meant to pass.
+/// A timeout that is meant to expire.
 const SHORT: Duration = Duration::from_millis(100);
 
 fn on(thread: Thread) -> SpawnOptions {
     SpawnOptions { thread, ..SpawnOptions::default() }
 }
 
-/// Two nodes that know each other.
+/// Starts two nodes, of which the first knows the address of the second.
 fn pair(dir: &std::path::Path) -> (QuickNode, QuickNode) {
     let near = QuickNode::start(dir, 1).expect("starts");
     let far = QuickNode::start(dir, 2).expect("starts");
@@ -26,8 +26,8 @@ fn pair(dir: &std::path::Path) -> (QuickNode, QuickNode) {
     (near, far)
 }
 
-/// Repeats what depends on a short deadline until it is as wanted: a busy machine may be late with
-/// the ask, or with the word on it.
+/// Retries a check that depends on a short timeout until it succeeds, because a busy machine may
+/// delay the ask or its reply.
 async fn at_last(what: &str, is_so: impl AsyncFn() -> bool) {
     let repeated = async { while !is_so().await {} };
     tokio::time::timeout(PATIENCE, repeated).await.unwrap_or_else(|_| panic!("never: {what}"));
@@ -49,7 +49,7 @@ async fn a_busy_user_actor_does_not_hold_up_the_network() {
     for n in 1..=100 {
         assert_eq!(control.ask(note("x"), PATIENCE).await, Ok(n), "while the other is busy");
     }
-    // What waits for the busy one is told the truth at its deadline.
+    // An ask that is queued at the busy actor must end with `NotStarted` at its deadline.
     let late = near.system.remote::<Note>(node, path("/probe/busy"));
     let not_started =
         async || matches!(late.ask(note("x"), SHORT).await, Err(AskError::NotStarted(_)));

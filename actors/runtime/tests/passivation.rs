@@ -1,4 +1,4 @@
-//! Virtual actors: activated by a message, passivated when idle, and nothing is lost between.
+//! Tests of virtual actors, which a message activates and idleness passivates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -107,7 +107,7 @@ fn its_idle_time_begins_when_its_work_has_ended() {
 fn every_accepted_message_is_handled_whenever_it_comes() {
     simulate(async {
         let system = system();
-        // Passivated again and again, with messages at every moment around it.
+        // Sweep the gap between messages across the idle timeout.
         let idle = Duration::from_millis(5);
         let (diary, activations) = virtual_probes(&system, idle);
         let probe = system.actor_ref::<Note>(path("/probe/7"));

@@ -1,4 +1,4 @@
-//! Simulated nodes: crash, pause, clocks, and the same seed twice.
+//! Tests of the simulated platform: crashes, pauses, clock jumps and blocking work.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Messages between nodes: routed, checked, passed on.
+//! Tests of routing, authorization and forwarding between nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use gantry_wire::{ActorPath, AskError, IncarnationId, NodeId, NotDelivered, Role
 
 use crate::rig::*;
 
-/// Says of each path where it lives.
+/// A router with a fixed table of paths.
 struct Map(BTreeMap<&'static str, NodeId>);
 
 impl Router for Map {
@@ -27,7 +27,7 @@ fn routed(system: &System, map: &[(&'static str, u128)]) {
     system.set_router(Arc::new(Map(map)));
 }
 
-/// Nodes 1, 2 and 3 in these roles; `/probe/1` lives on node 1.
+/// Starts nodes 1, 2 and 3 with the given roles, and `/probe/1` on node 1.
 fn three(roles: [Role; 3]) -> [System; 3] {
     let net = Loopback::default();
     let mut n = 0;

@@ -1,4 +1,4 @@
-//! What the tests build on: an actor that does as it is told, and a loopback network.
+//! The test fixture: a scriptable probe actor and a loopback network.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ pub(crate) fn system_on(platform: Platform, n: u128) -> System {
     System::new(platform, SystemConfig { node: node_id(n), boot: BootId(Uuid::from_u128(n)) })
 }
 
-/// A node of its own in the simulation that runs.
+/// Creates a system on a new simulated node.
 pub(crate) fn system() -> System {
     system_on(Platform::simulated(1), 1)
 }
@@ -50,31 +50,31 @@ macro_rules! messages {
     )*};
 }
 
-/// Notes its text, and says how many notes there are.
+/// Stores the text and replies with the number of stored notes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Note(pub(crate) String);
 
-/// Panics with its text.
+/// Panics with the text.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Break(pub(crate) String);
 
-/// Handles no other message until so many milliseconds have passed, then answers.
+/// Replies after the given number of milliseconds, and blocks other messages meanwhile.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hold(pub(crate) u64);
 
-/// Answers after so many milliseconds, others meanwhile.
+/// Replies after the given number of milliseconds, and handles other messages meanwhile.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Later(pub(crate) u64);
 
-/// Drops its reply.
+/// Drops the reply handle without answering.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Forget;
 
-/// What was noted since it was made.
+/// Returns the notes stored since the last restart.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Notes;
 
-/// Counts its body in bytes.
+/// A message whose mailbox cost is the length of its body.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Blob(pub(crate) Vec<u8>);
 
@@ -96,7 +96,7 @@ impl Message for Blob {
     }
 }
 
-/// What happened to probes, in order, whoever they are.
+/// An ordered log of events, which several probes can share.
 pub(crate) type Diary = Arc<Mutex<Vec<String>>>;
 
 pub(crate) struct Probe {
@@ -194,7 +194,7 @@ impl Handler<Blob> for Probe {
 
 pub(crate) type ProbeRef = gantry_runtime::LocalRef<Probe>;
 
-/// A probe at `at`, with its diary.
+/// Spawns a probe at the path `at` and returns it with its event log.
 pub(crate) fn probe(system: &System, at: &str, options: SpawnOptions) -> (ProbeRef, Diary) {
     let diary = Diary::default();
     (probe_in(system, at, options, &diary), diary)
@@ -214,7 +214,7 @@ pub(crate) fn note(text: &str) -> Note {
     Note(text.into())
 }
 
-/// Nodes that reach each other by a function call, half a millisecond apart.
+/// A network that delivers by function call, with a one-way latency of 0.5 ms.
 #[derive(Clone, Default)]
 pub(crate) struct Loopback {
     nodes: Arc<Mutex<BTreeMap<NodeId, Attached>>>,
@@ -229,7 +229,7 @@ struct Attached {
 const HALF_TRIP: Duration = Duration::from_micros(500);
 
 impl Loopback {
-    /// Attaches a system in a role.
+    /// Attaches a system with the given role.
     pub(crate) fn join(&self, system: &System, role: Role) -> Arc<LoopbackLink> {
         let peer = Peer {
             node: system.node(),
@@ -250,7 +250,7 @@ impl Loopback {
         link
     }
 
-    /// Takes a node off; the others hear so.
+    /// Removes a node and notifies the other nodes.
     pub(crate) fn down(&self, node: NodeId, certainty: Certainty) {
         let mut nodes = self.nodes.lock().expect("lock");
         let gone = nodes.remove(&node).expect("a node that joined");
@@ -275,7 +275,7 @@ impl Loopback {
     }
 }
 
-/// Gives an ask to `inbound` and waits for what becomes of it.
+/// Calls `ask` with a reply channel and waits up to `wait` for the outcome.
 async fn answered(wait: Duration, ask: impl FnOnce(Answer)) -> Result<Bytes, AskError> {
     let (answer, outcome) = Answer::channel();
     ask(answer);

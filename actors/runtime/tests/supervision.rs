@@ -1,4 +1,4 @@
-//! Panics are caught, told, and cured as the supervision says.
+//! Tests of supervision: panics, restarts, escalation and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn futures_of_a_failed_run_die_with_it() {
     });
 }
 
-/// Panics in its factory until the diary has so many entries.
+/// An actor whose factory panics at first.
 struct Unborn;
 
 impl Actor for Unborn {
@@ -108,6 +108,7 @@ impl Actor for Unborn {
     fn started(&mut self, _ctx: &mut Context<Self>) {}
 }
 
+/// Spawns an actor whose factory logs the time and panics the first `n_failures` times.
 fn unborn(system: &System, supervision: Supervision, until: usize) -> (Diary, Instant) {
     let diary = Diary::default();
     let start = Instant::now();

@@ -1,4 +1,4 @@
-//! What only real threads show.
+//! Tests that need real threads.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use gantry_wire::AskError;
 
 use crate::rig::*;
 
-/// Longest wait for another thread. Only a failure takes as long.
+/// Timeout for waiting on another thread. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn real(workers: usize) -> System {
@@ -23,7 +23,7 @@ fn on(thread: Thread) -> SpawnOptions {
     SpawnOptions { thread, ..SpawnOptions::default() }
 }
 
-/// The thread that an actor runs on.
+/// Returns the thread that an actor runs on.
 fn thread_of(probe: &ProbeRef) -> std::thread::ThreadId {
     let (tell, told) = mpsc::channel();
     let say = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
@@ -75,7 +75,7 @@ fn nothing_is_lost_or_doubled_when_many_threads_tell_at_once() {
     let (tell, told) = mpsc::channel();
     let mut say = Some(tell);
     let handled = loop {
-        // The mailbox may still be full: the count comes when there is room.
+        // The mailbox may still be full, so retry until the closure is accepted.
         let Some(tell) = say.take() else { unreachable!("given back on refusal") };
         let again = tell.clone();
         let sent = probe.act(move |_, ctx| {
@@ -88,7 +88,7 @@ fn nothing_is_lost_or_doubled_when_many_threads_tell_at_once() {
         }
         std::thread::yield_now();
     };
-    // One turn more: `started`.
+    // The extra turn is `started`.
     assert_eq!(handled, accepted as u64 + 1);
 }
 
@@ -127,7 +127,7 @@ async fn blocking_work_runs_elsewhere_and_its_actor_goes_on() {
     assert_eq!(told.await, Ok(Ok(false)));
 }
 
-/// Time is paused for those who wait, so that all of them have come before the first is late.
+/// Time is paused, so that all callers are queued before the first one times out.
 #[tokio::test(start_paused = true)]
 async fn a_full_pool_refuses_and_a_late_place_is_not_taken() {
     let platform = Platform::real(RealConfig { workers: 0, ..RealConfig::default() });
@@ -195,7 +195,7 @@ fn randomness_differs() {
     assert_ne!(bytes[0], bytes[1]);
 }
 
-/// Waits for the event that names a stuck actor.
+/// Waits for a `Stuck` event and returns the actor's path and the name of the turn.
 fn named(events: &mut tokio::sync::broadcast::Receiver<SystemEvent>) -> (String, &'static str) {
     let until = tokio::time::Instant::now() + PATIENCE;
     while tokio::time::Instant::now() < until {
@@ -217,7 +217,7 @@ fn a_handler_that_occupies_its_thread_is_named_while_it_does() {
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
-        // Ends when the watch has named it; a watch that does not fails the test there.
+        // Blocks until the test has seen the report. Without a report, the test times out first.
         let _let_go = released.recv_timeout(PATIENCE * 2);
     };
     probe.act(block).expect("room");
@@ -229,7 +229,7 @@ fn a_handler_that_occupies_its_thread_is_named_while_it_does() {
     assert!(stall.took >= STUCK_AFTER && stall.since.elapsed() >= STUCK_AFTER, "{stall:?}");
     assert_eq!(info.busy.map(|(name, took)| (name, took >= STUCK_AFTER)), Some(("closure", true)));
     release.send(()).expect("it still blocks");
-    // The watch looks now and then.
+    // The watchdog notices the end only at its next poll.
     let until = tokio::time::Instant::now() + PATIENCE;
     let over = loop {
         let [info] = system.actors().try_into().expect("one actor");

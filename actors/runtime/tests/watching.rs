@@ -1,4 +1,4 @@
-//! Death-watch, here and across nodes.
+//! Tests of death watch, both local and across nodes.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ fn broken(text: &str) -> Break {
     Break(text.into())
 }
 
-/// A network of two; node 2 believes that everything lives on node 1.
+/// Starts two nodes. Node 2 routes every path to node 1.
 fn two() -> (Loopback, System, System) {
     let net = Loopback::default();
     let one = system_on(Platform::simulated(1), 1);

@@ -1,15 +1,17 @@
-//! The machine of one actor: takes letters, runs turns, catches panics, restarts, ends.
+//! The state machine of one actor: handles messages, catches panics, restarts and stops the actor.
+//!
+//! A *turn* is one uninterrupted run of actor code: a handler, a continuation or a hook.
 //!
 //! ```text
 //!        factory + started                       stop, passivated
 //!  New ────────────────────▶ Up ──────────────────────────────────▶ Ended
 //!   │ panic                  │  ▲                                     ▲
-//!   ▼        panic, escalated│  │ back-off over                       │ limit passed, stop
+//!   ▼        panic, escalated│  │ back-off over                       │ restart limit, stop
 //!  Down ◀────────────────────┘  │                                     │
 //!   └───────────────────────────┴─────────────────────────────────────┘
 //! ```
 //!
-//! It knows nothing of actix: it is polled with a waker, and that is all.
+//! The state machine does not depend on actix. It only needs to be polled with a waker.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,32 +32,32 @@ use crate::reply::{Panic, catch, ending_with};
 use crate::supervision::{RestartHistory, Supervision, Verdict};
 use crate::system::{Ending, System};
 
-/// Turns before the thread is given to others. Lower costs a trip through the scheduler more often;
-/// higher lets one flooded actor delay its neighbours by that many handlers.
+/// Turns per poll, after which the actor yields its thread. A lower value goes through the
+/// scheduler more often; a higher one lets a flooded actor delay its neighbours for longer.
 const TURNS_PER_POLL: u32 = 128;
 
-/// Makes the actor, on its thread, again at each restart.
+/// Creates the actor. Runs on the actor's thread, at the start and at each restart.
 type Factory<A> = Box<dyn Fn() -> A + Send>;
 
-/// One actor and all that belongs to it.
+/// An actor with its mailbox, context and supervision state.
 pub(crate) struct Core<A: Actor> {
     mailbox: Arc<Mailbox<A>>,
     system: System,
     factory: Factory<A>,
-    /// `None` is the default: most actors have it, and most are idle.
+    /// `None` means the default policy, which saves memory in the many idle actors that use it.
     supervision: Option<Box<Supervision>>,
     /// Boxed, because few actors ever fail.
     history: Option<Box<RestartHistory>>,
     context: Context<A>,
     phase: Phase<A>,
-    /// Taken out of the mailbox, not yet started.
+    /// Entries that were taken out of the mailbox but have not started yet.
     batch: Batch<A>,
-    /// The mailbox wakes it when something comes, since the batch was taken in this poll. It does
-    /// so once: what came before the next poll has used that up.
+    /// Whether the waker was registered when the batch was taken in this poll. The mailbox wakes
+    /// the actor only once per registration, so the flag is reset at the start of each poll.
     is_parked: bool,
     clock: TurnClock,
     passivation: Option<Box<Passivation>>,
-    /// What the watch sees of the thread it runs on.
+    /// The heartbeat of the actor's thread, which the watchdog reads.
     pulse: Arc<Pulse>,
 }
 
@@ -67,13 +69,13 @@ enum Phase<A> {
     Ended,
 }
 
-/// How an actor lives on, and when it does not.
+/// When an actor is restarted, and when it is passivated.
 pub(crate) struct Lifetime {
     pub(crate) supervision: Supervision,
     pub(crate) passivate_after: Option<Duration>,
 }
 
-/// Why an actor is made. Only a start after a failure counts as a restart.
+/// Why an actor is created. Only a start after a failure counts as a restart.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Start {
     Fresh,
@@ -84,17 +86,17 @@ struct Passivation {
     after: Duration,
     idle_since: Instant,
     timer: Pin<Box<Sleep>>,
-    /// The time passed while there was work; it begins anew when there is none.
+    /// The timer expired while tasks were running. It is restarted when they have finished.
     waits_for_work: bool,
 }
 
-/// What a step of the machine leads to.
+/// What the poll loop does after a step.
 enum Next {
     Again,
     Sleep(Asleep),
-    /// It sleeps already.
+    /// Return `Pending`; the waker is already registered.
     Asleep,
-    /// Let others run, then go on.
+    /// Let other tasks run, then continue.
     Yield,
     End(Ending),
 }
@@ -129,7 +131,7 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// Runs until there is nothing to do, or others should run. Ready when the actor has ended.
+    /// Runs until the actor is idle or must yield. Returns `Ready` when the actor has ended.
     pub(crate) fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         self.occupy(NameId::BETWEEN);
         let polled = self.run(cx);
@@ -137,7 +139,7 @@ impl<A: Actor> Core<A> {
         polled
     }
 
-    /// Tells the watch what the thread is about to do.
+    /// Tells the watchdog what the thread is about to run.
     fn occupy(&self, name: NameId) {
         self.pulse.begin(self.mailbox.facts.order, name);
     }
@@ -172,7 +174,7 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// Follows what it was told past its queue.
+    /// Handles pending stop and failure signals, which bypass the message queue.
     fn obey(&mut self) -> Option<Next> {
         if !self.mailbox.interrupted() {
             return None;
@@ -195,7 +197,7 @@ impl<A: Actor> Core<A> {
                 Poll::Ready(()) => self.make(Start::AfterFailure),
             },
             Phase::Up(_) => self.step_up(cx, turns_left),
-            // Polled after its end, which nobody does; to end again is harmless.
+            // Not polled after it has ended; if it were, ending it again would be harmless.
             Phase::Ended => Next::End(Ending::Stopped("ended".into())),
         }
     }
@@ -220,7 +222,7 @@ impl<A: Actor> Core<A> {
             }
         }
         if let Some(next) = self.poll_tasks(cx) {
-            // A flood of either kind of work must not starve the other: both count.
+            // Messages and tasks share the budget, so that neither can starve the other.
             *turns_left = turns_left.saturating_sub(1);
             return next;
         }
@@ -233,13 +235,13 @@ impl<A: Actor> Core<A> {
         Next::Sleep(if wants_letters { Asleep::ForMessages } else { Asleep::ForOrders })
     }
 
-    /// Nothing but a letter or an order can give it something to do.
+    /// Whether only a message or a signal can wake the actor: it has no tasks or idle timer.
     fn waits_for_letters_only(&self) -> bool {
         self.context.tasks.is_none() && self.passivation.is_none()
     }
 
-    /// Looks whether there is a letter to open. `Asleep`, where it waits for other things too, says
-    /// only that there is none just now.
+    /// Refills the batch if it is empty. If there is no entry, the waker has been registered only
+    /// if the actor waits for nothing but messages.
     fn fetch(&mut self, cx: &TaskContext<'_>) -> Fetched {
         if !self.batch.is_empty() {
             return Fetched::Letters;
@@ -266,7 +268,7 @@ impl<A: Actor> Core<A> {
         self.turn(name, move |actor, ctx| letter.open(actor, ctx, now))
     }
 
-    /// `None` when nothing is held.
+    /// Polls the oldest `hold_then` future. Returns `None` if there is none.
     fn poll_hold(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
         let hold = self.context.holds.front_mut()?;
         self.pulse.begin(self.mailbox.facts.order, NameId::HOLD);
@@ -283,7 +285,7 @@ impl<A: Actor> Core<A> {
         })
     }
 
-    /// `None` when no future of this actor is ready.
+    /// Polls the actor's futures and timers. Returns `None` if none is ready.
     fn poll_tasks(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
         let tasks = self.context.tasks.as_mut()?;
         self.pulse.begin(self.mailbox.facts.order, NameId::THEN);
@@ -302,7 +304,7 @@ impl<A: Actor> Core<A> {
 
     fn continue_with(&mut self, step: Step<A>) -> Next {
         let Step { name, terms, run } = step;
-        // What was polled took its time.
+        // Polling the future took time, so the cached clock reading is stale.
         self.clock.forget();
         self.context.enter(terms, self.clock.now());
         self.turn(name, |actor, ctx| {
@@ -311,7 +313,7 @@ impl<A: Actor> Core<A> {
         })
     }
 
-    /// Runs code of the actor; a panic fails it.
+    /// Runs actor code as one turn, and treats a panic as a failure of the actor.
     fn turn(&mut self, name: NameId, run: impl FnOnce(&mut A, &mut Context<A>) -> Opened) -> Next {
         match self.timed(name, run) {
             None | Some(Ok(())) => Next::Again,
@@ -319,8 +321,8 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// Runs code of the actor, if it is up, and records that. A letter that came too late is no
-    /// turn.
+    /// Runs actor code and records the turn in the flight recorder. Returns `None` if the actor is
+    /// not up. An expired message is not recorded as a turn.
     fn timed(
         &mut self,
         name: NameId,
@@ -344,7 +346,7 @@ impl<A: Actor> Core<A> {
         Some(outcome.map(|_| ()))
     }
 
-    /// Makes the actor: the first time, or again.
+    /// Creates the actor and calls its `started` hook.
     fn make(&mut self, start: Start) -> Next {
         self.mailbox.facts.set_down(false);
         self.occupy(NameId::STARTED);
@@ -370,7 +372,7 @@ impl<A: Actor> Core<A> {
         self.supervision.as_deref().copied().unwrap_or_default()
     }
 
-    /// A panic, or a child's failure that escalated here.
+    /// Restarts or ends the actor after a panic, or after a child has escalated its failure.
     fn fail(&mut self, during: &'static str, text: String) -> Next {
         self.system.actor_failed(&self.mailbox.facts, during, &text);
         self.drop_actor(&format!("the actor failed in {during}: {text}"));
@@ -387,7 +389,7 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// Drops the actor with its futures; whoever waits for it learns `reason`.
+    /// Drops the actor and its futures. Askers that still wait for a reply receive `reason`.
     fn drop_actor(&mut self, reason: &str) {
         let phase = std::mem::replace(&mut self.phase, Phase::Ended);
         let context = &mut self.context;
@@ -402,7 +404,7 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// Its idle time is over: end it, unless a message came meanwhile.
+    /// Passivates the actor if it has been idle for long enough and no message arrives meanwhile.
     fn poll_passivation(&mut self, cx: &mut TaskContext<'_>) -> Option<Next> {
         let has_work = self.context.tasks.is_some();
         let passivation = self.passivation.as_mut()?;
@@ -417,7 +419,8 @@ impl<A: Actor> Core<A> {
             return None;
         }
         if has_work {
-            // Without another timer: thousands that follow a guest each would wake for nothing.
+            // Do not re-arm the timer: thousands of actors that each monitor a guest would wake up
+            // for nothing.
             passivation.waits_for_work = true;
             return None;
         }
@@ -432,7 +435,7 @@ impl<A: Actor> Core<A> {
         if self.system.passivate(&*self.mailbox) {
             return Some(Next::End(Ending::Passivated));
         }
-        // A message came while it was stopping: it lives on, made afresh.
+        // A message arrived while the actor was stopping, so create a new instance for it.
         if let Some(passivation) = &mut self.passivation {
             passivation.timer.as_mut().reset(now + passivation.after);
         }
@@ -450,7 +453,7 @@ impl<A: Actor> Core<A> {
         }
     }
 
-    /// The end: closes the gate, answers everybody who still waits, and is forgotten.
+    /// Closes the mailbox, answers all pending asks and unregisters the actor.
     fn end(&mut self, how: Ending) {
         let why = how.to_string();
         let queued = self.mailbox.close(&why);
@@ -460,7 +463,7 @@ impl<A: Actor> Core<A> {
         self.system.actor_ended(&self.mailbox.facts, how, self.supervision().escalation);
     }
 
-    /// Letters that will never start.
+    /// Drops the entries that will never start, which answers their askers.
     fn discard(&mut self, queued: Batch<A>, why: &str) {
         drop(self.mailbox.orders());
         let reason = format!("the actor stopped before its turn: {why}");
@@ -476,8 +479,8 @@ impl<A: Actor> Core<A> {
 }
 
 impl<A: Actor> Drop for Core<A> {
-    /// Dropped without an end: its thread or simulated node is gone. No code of the actor runs but
-    /// its destructors.
+    /// Cleans up if the actor's thread or simulated node went away before the actor ended. Only the
+    /// actor's destructors run, not its `stopping` hook.
     fn drop(&mut self) {
         if matches!(self.phase, Phase::Ended) && self.mailbox.is_closed() {
             return;

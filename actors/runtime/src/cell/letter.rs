@@ -1,4 +1,4 @@
-//! What lies in a mailbox: one box per message.
+//! Mailbox entries: a boxed message or closure that an actor handles in one turn.
 
 use gantry_wire::Message;
 use tokio::time::Instant;
@@ -9,32 +9,31 @@ use crate::delivery::Terms;
 use crate::names::NameId;
 use crate::reply::Reply;
 
-/// Something an actor does in one turn.
+/// A message or closure in a mailbox.
 pub(crate) trait Letter<A: Actor>: Send {
-    /// What the records call it.
+    /// The name under which the flight recorder shows the turn.
     fn name(&self) -> NameId;
 
-    /// What it is charged in the mailbox.
+    /// The size that counts against the byte limit of the mailbox.
     fn cost_bytes(&self) -> usize;
 
-    /// Whether it may come too late.
+    /// Whether the entry can expire in the queue.
     fn has_deadline(&self) -> bool;
 
-    /// Its turn has come, at `now`: handles it, if it may still start. If not, says so to its
-    /// sender.
+    /// Handles the entry, or tells its sender that it has expired if its deadline is not after
+    /// `now`.
     fn open(self: Box<Self>, actor: &mut A, ctx: &mut Context<A>, now: Instant) -> Opened;
 }
 
-/// What became of a letter whose turn had come.
+/// The result of dispatching a mailbox entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Opened {
-    /// It was handled.
     Handled,
-    /// It came too late, and no code of the actor has seen it.
+    /// The entry expired in the queue, and no actor code has seen it.
     TooLate,
 }
 
-/// A message with its way back.
+/// A message with its reply handle.
 pub(crate) struct MessageLetter<M: Message> {
     pub(crate) message: M,
     pub(crate) reply: Reply<M::Reply>,
@@ -66,7 +65,7 @@ impl<A: Handler<M>, M: Message> Letter<A> for MessageLetter<M> {
     }
 }
 
-/// A closure from `LocalRef::act`.
+/// A closure queued with [`LocalRef::act`](crate::LocalRef::act).
 pub(crate) struct ClosureLetter<F>(pub(crate) F);
 
 impl<A, F> Letter<A> for ClosureLetter<F>

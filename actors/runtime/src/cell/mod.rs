@@ -1,4 +1,4 @@
-//! The cell: what runs one actor. [`Core`] is the machine, `shell` makes it a task.
+//! The cell that runs one actor. [`Core`] is its state machine, and `shell` runs it as a task.
 
 mod core;
 mod letter;

@@ -1,8 +1,8 @@
-//! The actix actor around a [`Core`]. All that the runtime knows of actix actors is in this file.
+//! The actix actor that wraps a [`Core`]. No other file uses actix actors.
 //!
-//! actix gives the task, its life cycle and the arbiter it runs on. Messages do not go through its
-//! mailbox (see `mailbox.rs`); the core is polled as a future tied to the actix actor, which ends
-//! with it.
+//! actix provides the task, its life cycle and the arbiter that it runs on. Messages do not go
+//! through the actix mailbox (see `mailbox.rs`). The core is polled as a future of the actix actor,
+//! which stops when the core ends.
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
@@ -17,7 +17,7 @@ struct Shell<A: Actor> {
     core: Core<A>,
 }
 
-// Nothing in the core is pinned in place; the actor inside may be of any kind.
+// Nothing in the core is structurally pinned, so the actor itself need not be `Unpin`.
 impl<A: Actor> Unpin for Shell<A> {}
 
 impl<A: Actor> actix::Actor for Shell<A> {
@@ -46,7 +46,7 @@ impl<A: Actor> ActorFuture<Shell<A>> for Drive {
     }
 }
 
-/// Runs an actor on the arbiter (or simulated node) that this is called on.
+/// Starts an actor on the current arbiter or simulated node.
 pub(crate) fn run<A: Actor>(core: Core<A>) {
     let context = actix::Context::new();
     let _address = context.run(Shell { core });

@@ -1,10 +1,11 @@
-//! When turns begin and how long they take, without reading the clock for each of them.
+//! Timing of turns that avoids reading the clock for every turn.
 //!
-//! A reading costs as much as half a short turn. An actor whose turns are short has them measured
-//! in groups: of one kind, so that time is never charged to another message's name, and growing
-//! only while they stay short. Once they are as large as they get, nothing is measured for the rest
-//! of that tick of the kernel's timer; a turn during which it ticks is known to have taken at least
-//! what is beyond the tick. A message with a deadline is never judged by a reading of another tick.
+//! Reading the clock costs half as much as a short turn, so short turns are measured in groups. A
+//! group has only turns of one name, so that no time is charged to another message, and groups grow
+//! only while their turns stay short. Once they have their maximum size, nothing is measured for
+//! the rest of the current kernel timer tick. A turn that spans the end of that tick is charged the
+//! elapsed time minus one tick, which is a lower bound. A deadline is never compared with a reading
+//! from an earlier tick.
 
 use std::num::NonZeroU64;
 
@@ -13,25 +14,25 @@ use tokio::time::Instant;
 use crate::flight::Flight;
 use crate::platform::{Pace, Tick, tick_length};
 
-/// Turns of one group at most. Lower reads more often, higher makes the moments in the records of a
-/// burst coarser.
+/// Maximum number of turns in a group. A lower value reads the clock more often; a higher one makes
+/// the timestamps within a burst coarser.
 const TURNS_PER_READING: u8 = 8;
 
-/// A group that took longer was no group of short turns: the next turns are measured one by one.
-/// Lower would do so for ordinary work, higher would tell the length of long turns worse.
+/// After a group that took this long, turns are measured individually again. A lower value would
+/// trigger on ordinary work; a higher one would measure long turns less accurately.
 const SHORT_GROUP_NS: u64 = 400_000;
 
-/// From here on a group counts as one long turn, which it is where the turns before were short; a
-/// shorter one is told by its mean. Lower would call ordinary work long, higher would hide a long
-/// turn among short ones.
+/// A group that took this long is recorded as one long turn; for a shorter group the mean is
+/// recorded. A lower value would report ordinary work as long; a higher one would hide a long turn
+/// among short ones.
 const LONG_GROUP_NS: u64 = 4_000_000;
 
 const _: () = assert!(LONG_GROUP_NS >= 10 * SHORT_GROUP_NS);
 
-/// The clock of one actor's turns.
+/// Measures the turns of one actor.
 pub(crate) struct TurnClock {
     read: Option<Reading>,
-    /// How many turns the next group may have, less one.
+    /// The maximum size of the next group, minus one.
     patience: u8,
     pace: Pace,
 }
@@ -39,13 +40,13 @@ pub(crate) struct TurnClock {
 #[derive(Clone, Copy)]
 struct Reading {
     at: Instant,
-    /// The same for a record, plus one, once one was made: not every reading begins a turn.
+    /// `at` as a flight recorder timestamp, plus one. Lazy, since not every reading starts a turn.
     at_us: Option<NonZeroU64>,
-    /// The tick in which it was made; none where time is simulated.
+    /// The tick in which the clock was read. `None` in simulated time.
     tick: Option<Tick>,
-    /// Turns that have ended since.
+    /// Number of turns that have ended since the reading.
     turns: u8,
-    /// Time has passed since that was not measured.
+    /// Whether unmeasured time has passed since the reading.
     is_old: bool,
 }
 
@@ -54,19 +55,18 @@ impl TurnClock {
         Self { read: None, patience: 0, pace }
     }
 
-    /// Time may have passed without turns.
+    /// Discards the cached reading. Call it when time may have passed outside of turns.
     pub(crate) fn forget(&mut self) {
         self.read = None;
     }
 
-    /// As [`TurnClock::forget`], but where turns are short the reading is good enough as long as
-    /// its tick is not over.
+    /// Like [`TurnClock::forget`], but keeps a reading from the current tick if turns are short.
     pub(crate) fn resume(&mut self) {
         let kept = self.read.filter(|reading| self.is_patient() && self.is_of_this_tick(reading));
         self.read = kept.map(|reading| Reading { is_old: true, turns: 0, ..reading });
     }
 
-    /// Whether its turns are so short that their groups are as large as they get.
+    /// Whether turns are so short that groups have reached their maximum size.
     fn is_patient(&self) -> bool {
         self.patience == TURNS_PER_READING - 1
     }
@@ -79,19 +79,19 @@ impl TurnClock {
         self.read.get_or_insert_with(|| Reading::new(self.pace.tick()))
     }
 
-    /// About now, and the same for a record.
+    /// Returns the approximate current time, from the cached reading if there is one.
     pub(crate) fn now(&mut self) -> Instant {
         self.reading().at
     }
 
-    /// As [`TurnClock::now`], as a record has it.
+    /// Returns [`TurnClock::now`] as a flight recorder timestamp.
     pub(crate) fn now_us(&mut self, flight: &Flight) -> u64 {
         let reading = self.reading();
         let stored = || NonZeroU64::MIN.saturating_add(flight.at_us(reading.at));
         reading.at_us.get_or_insert_with(stored).get() - 1
     }
 
-    /// As [`TurnClock::now`], at most a tick old: for whoever compares it with a deadline.
+    /// Like [`TurnClock::now`], but at most one tick old. Use it for comparisons with deadlines.
     pub(crate) fn fresh(&mut self) -> Instant {
         let read = self.read.filter(|reading| reading.turns > 0);
         if read.is_some_and(|reading| !self.is_of_this_tick(&reading)) {
@@ -100,9 +100,9 @@ impl TurnClock {
         self.now()
     }
 
-    /// A turn has ended; `ends_group` when the next is of another kind, or there is none. Says for
-    /// how long it is to be recorded: the mean of its group, all of its time if that was long, or
-    /// nothing when it was not measured.
+    /// Ends a turn and returns the duration to record, in nanoseconds: the mean of the group, the
+    /// total if the group was long, or 0 if the turn was not measured. Set `ends_group` if there is
+    /// no next turn or it has another name.
     pub(crate) fn end_turn(&mut self, ends_group: bool) -> u64 {
         let Some(reading) = &mut self.read else { return 0 };
         reading.turns += 1;
@@ -117,7 +117,7 @@ impl TurnClock {
         let now = Reading::new(self.pace.tick());
         let took = now.at.saturating_duration_since(reading.at);
         let took_ns = if reading.is_old {
-            // The rest was between turns, or in turns before this group.
+            // Up to one tick may have passed between turns or in earlier groups.
             nanoseconds(took.saturating_sub(tick_length()))
         } else {
             nanoseconds(took)
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// After it, groups are as large as they get.
+    /// Runs short turns until groups have their maximum size.
     async fn warm_up(clock: &mut TurnClock) {
         for _ in 0..100 {
             clock.now();
@@ -158,7 +158,7 @@ mod tests {
         clock.end_turn(true);
     }
 
-    /// The recorded times of turns of one burst that take so many microseconds.
+    /// Runs a burst of turns with the given durations and returns the recorded ones, all in µs.
     async fn burst(clock: &mut TurnClock, turns_us: &[u64]) -> Vec<u64> {
         let mut recorded = Vec::new();
         for (n, us) in turns_us.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! Blocking work: bounded pools by class, with a watchdog that names what takes long.
+//! Bounded thread pools for blocking work, with a watchdog that logs slow work.
 //!
-//! Real work runs on threads that are not actors' threads. Simulated work runs inline after a
-//! latency drawn from the seed.
+//! On the real platform the work never runs on an actor's thread. In a simulation it runs inline,
+//! after a latency drawn from the seed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,8 +16,8 @@ use super::PlatformError;
 use super::random::Random;
 use crate::reply::{Panic, catch};
 
-/// What kind of blocking work it is; each has threads and a queue of its own, so that stuck
-/// commands do not stop the disk.
+/// The kind of blocking work. Each kind has its own threads and queue, so that stuck commands do
+/// not block disk I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BlockingClass {
     /// Reading, writing and syncing files.
@@ -26,20 +26,20 @@ pub enum BlockingClass {
     Command,
     /// Short system calls: reading `/proc`, a lookup.
     Quick,
-    /// Work for the processor that would hold up an actor's thread.
+    /// CPU-bound work that would block an actor's thread.
     Compute,
 }
 
-/// How much of one class may be at work and waiting.
+/// The limits of one pool.
 struct Limits {
-    /// At work at once. Fewer starve parallel jobs, more only queue in the kernel.
+    /// Maximum concurrency. Fewer threads starve parallel jobs; more only queue in the kernel.
     threads: usize,
-    /// Waiting beyond that. Lower refuses honest bursts, higher lets work pile up that will be
-    /// late.
+    /// Maximum queue length. A lower value rejects normal bursts; a higher one piles up work that
+    /// will miss its deadline.
     waiting: usize,
-    /// When the watchdog speaks. Lower cries at ordinary work, higher leaves a hang unexplained.
+    /// Run time after which the watchdog warns. It must be well above that of ordinary work.
     slow: Duration,
-    /// Longest simulated latency.
+    /// Maximum simulated latency.
     latency_max: Duration,
 }
 
@@ -66,7 +66,7 @@ impl BlockingClass {
                 slow: Duration::from_secs(1),
                 latency_max: Duration::from_millis(2),
             },
-            // The system shares the processors out between these threads and those of actors.
+            // The kernel shares the CPUs between these threads and the actor threads.
             Self::Compute => Limits {
                 threads: 3,
                 waiting: 64,
@@ -80,41 +80,41 @@ impl BlockingClass {
 /// Why blocking work has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockingError {
-    /// Too much waits already. It was not started.
+    /// The queue of the pool is full. The work was not started.
     #[error("cannot start {name}: {waiting} others wait for the {class:?} pool")]
     Busy {
-        /// The work.
+        /// The name of the work.
         name: &'static str,
-        /// The pool.
+        /// The pool that is full.
         class: BlockingClass,
-        /// How many.
+        /// The length of the queue.
         waiting: usize,
     },
-    /// No place was free before the deadline. It was not started.
+    /// No thread became free before the deadline. The work was not started.
     #[error("did not start {name}: no free slot in the {class:?} pool before the deadline")]
     NotStarted {
-        /// The work.
+        /// The name of the work.
         name: &'static str,
-        /// The pool.
+        /// The pool that the work waited for.
         class: BlockingClass,
     },
-    /// It panicked; what it did until then is not known.
+    /// The work panicked and may have had some of its effects.
     #[error("{name} panicked: {text}")]
     Panicked {
-        /// The work.
+        /// The name of the work.
         name: &'static str,
-        /// The panic's text.
+        /// The panic message.
         text: String,
     },
-    /// The platform ended first; whether it ran is not known.
+    /// The platform was stopped. The work may or may not have run.
     #[error("the platform ended while {name} was running")]
     Ended {
-        /// The work.
+        /// The name of the work.
         name: &'static str,
     },
 }
 
-/// What is asked of the pools, beside the work.
+/// Describes a piece of blocking work: its pool, name, caller and deadline.
 pub(super) struct Ticket<'a> {
     pub(super) class: BlockingClass,
     pub(super) name: &'static str,
@@ -138,13 +138,13 @@ pub(super) struct Pools {
 impl Drop for Pools {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // Work that hangs must not hang the process.
+            // Do not wait: hanging work must not block the shutdown of the process.
             runtime.shutdown_background();
         }
     }
 }
 
-/// Counts one waiter as long as it lives.
+/// Decrements the queue length when dropped.
 struct Waiting(Arc<AtomicUsize>);
 
 impl Drop for Waiting {
@@ -180,7 +180,7 @@ impl Pools {
         Self::empty(None)
     }
 
-    /// For the watch, which looks at it.
+    /// Returns the tracker of running work, which the watchdog thread polls.
     pub(super) fn watchdog(&self) -> Arc<Watchdog> {
         self.watchdog.clone()
     }
@@ -212,7 +212,7 @@ impl Pools {
             return result.map_err(|Panic { text }| BlockingError::Panicked { name, text });
         };
         let done = runtime.handle().spawn_blocking(move || {
-            // Held by the work, not by who waits for it: giving up frees no thread.
+            // The work holds the permit, because the thread stays busy even if the caller gives up.
             let _held = (watch, place);
             catch(work)
         });
@@ -224,7 +224,7 @@ impl Pools {
     }
 }
 
-/// Knows what is at work and since when, and warns.
+/// Tracks running blocking work and warns if it is slow.
 #[derive(Default)]
 pub(super) struct Watchdog {
     next: AtomicU64,
@@ -235,11 +235,11 @@ struct AtWork {
     name: &'static str,
     who: String,
     since: Instant,
-    /// Warned again at twice the time, so that a hang does not fill the log.
+    /// Doubled after each warning, so that a hang does not fill the log.
     warn_after: Duration,
 }
 
-/// Forgets the work when dropped, and says how long it took if that was worth a warning.
+/// Removes the work from the watchdog when dropped.
 struct Watch {
     watchdog: Arc<Watchdog>,
     number: u64,
@@ -261,7 +261,7 @@ impl Watchdog {
         Watch { watchdog: self.clone(), number }
     }
 
-    /// Warns about what takes too long; says how many that are.
+    /// Logs a warning for each piece of work that is due for one, and returns their number.
     pub(super) fn look(&self) -> usize {
         let mut n_slow = 0;
         let mut at_work = self.at_work.lock().unwrap_or_else(PoisonError::into_inner);

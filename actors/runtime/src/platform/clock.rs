@@ -1,4 +1,4 @@
-//! Time as one node sees it.
+//! The monotonic clock and the wall clock of a node, real or simulated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Where simulated wall time begins: 2020-01-01 00:00 UTC. Any fixed date would do; it is past the
-/// years that look like a clock that was never set.
+/// Start of simulated wall time: 2020-01-01 00:00 UTC. Any fixed date will do that is late enough
+/// not to look like a clock that was never set.
 const SIM_WALL_START_US: i64 = 1_577_836_800 * 1_000_000;
 
 /// A monotonic clock and a wall clock.
 #[derive(Clone, Debug)]
 pub struct Clock {
     source: Source,
-    /// How much the wall clock is wrong, in microseconds. Zero on a real node.
+    /// Simulated error of the wall clock, in microseconds. Zero on a real node.
     wall_offset_us: Arc<AtomicI64>,
 }
 
@@ -33,13 +33,13 @@ impl Clock {
         Self { source: Source::Simulated { start: Instant::now() }, wall_offset_us: Arc::default() }
     }
 
-    /// Monotonic time; paused and advanced by tokio in a simulation.
+    /// Returns the monotonic time. In a simulation this is tokio's paused clock.
     #[must_use]
     pub fn now(&self) -> Instant {
         Instant::now()
     }
 
-    /// Wall time in microseconds since 1970. May jump in both directions.
+    /// Returns the wall time in microseconds since the Unix epoch. It may jump in both directions.
     #[must_use]
     pub fn wall_us(&self) -> i64 {
         let right = match &self.source {
@@ -51,13 +51,13 @@ impl Clock {
         right.saturating_add(self.wall_offset_us.load(Ordering::Relaxed))
     }
 
-    /// The same as time since 1970; zero for earlier.
+    /// Returns the wall time since the Unix epoch, or zero if the clock is set before it.
     #[must_use]
     pub fn wall(&self) -> Duration {
         Duration::from_micros(u64::try_from(self.wall_us()).unwrap_or(0))
     }
 
-    /// Waits.
+    /// Sleeps for `wait` on the monotonic clock.
     pub async fn sleep(&self, wait: Duration) {
         tokio::time::sleep(wait).await;
     }

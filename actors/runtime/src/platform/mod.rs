@@ -1,8 +1,8 @@
 //! The platform: threads, time, randomness and blocking pools, real or simulated.
 //!
-//! The only place that may read a clock, start a thread or draw a random number. Everything above
-//! works the same on both; the simulated one runs a node on the caller's thread and tokio's paused
-//! clock, from one seed.
+//! Only this module may read a clock, start a thread or draw a random number, so the code above it
+//! works the same on both platforms. The simulated platform runs a node on the caller's thread,
+//! with tokio's paused clock and a single seed.
 
 mod blocking;
 mod clock;
@@ -33,7 +33,7 @@ pub(crate) use watch::{Pulse, Stuck, StuckListener, Word};
 
 use crate::names::intern;
 
-/// Work handed to a thread.
+/// A closure to be run on an executor's thread.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
 /// A thread that runs actors: an arbiter, or a simulated node.
@@ -52,15 +52,15 @@ impl Lane {
         Self { way, pulse: Arc::default() }
     }
 
-    /// What the watch sees of it.
+    /// Returns the heartbeat that the watchdog reads.
     pub(crate) fn pulse(&self) -> &Arc<Pulse> {
         &self.pulse
     }
 
-    /// Hands over a job; `false` when the thread has ended.
+    /// Queues a job. Returns `false` if the thread has ended.
     ///
-    /// The queue behind is not bounded: what goes in are spawns, which are bounded by
-    /// [`crate::ACTORS_MAX`], and tasks of the runtime.
+    /// The queue is unbounded, but it only receives actor spawns, which [`crate::ACTORS_MAX`]
+    /// limits, and tasks of the runtime.
     pub(crate) fn run(&self, job: Job) -> bool {
         match &self.way {
             LaneWay::Arbiter(arbiter) => arbiter.spawn_fn(job),
@@ -69,7 +69,7 @@ impl Lane {
     }
 }
 
-/// Where one node runs. A handle: clones are the same platform.
+/// The threads, clock and randomness of one node. Clones refer to the same platform.
 #[derive(Clone)]
 pub struct Platform {
     inner: Arc<Inner>,
@@ -82,7 +82,7 @@ struct Inner {
     random: Random,
     pools: Pools,
     listeners: Arc<Listeners>,
-    /// They end when the last handle is dropped.
+    /// The threads stop when the last handle is dropped.
     threads: Option<RealThreads>,
     gate: Option<Arc<NodeGate>>,
 }
@@ -94,49 +94,48 @@ impl std::fmt::Debug for Platform {
     }
 }
 
-/// A future at work on a platform. Dropping this changes nothing.
+/// A handle to a task spawned on a platform. Dropping it does not cancel the task.
 #[derive(Clone, Debug)]
 pub struct TaskHandle {
     abort: AbortHandle,
 }
 
 impl TaskHandle {
-    /// Drops the future at its next turn.
+    /// Cancels the task. Its future is dropped instead of being polled again.
     pub fn abort(&self) {
         self.abort.abort();
     }
 }
 
 impl Platform {
-    /// Time, as this node sees it.
+    /// Returns the clock of this node.
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.inner.clock
     }
 
-    /// Whether it is simulated.
+    /// Whether this is a simulated platform.
     #[must_use]
     pub fn is_simulated(&self) -> bool {
         self.inner.gate.is_some()
     }
 
-    /// How its time passes.
     pub(crate) fn pace(&self) -> Pace {
         if self.is_simulated() { Pace::Simulated } else { Pace::Real }
     }
 
-    /// A random number: from the operating system's source, or from the seed.
+    /// Returns a random number, seeded by the operating system or by the simulation.
     #[must_use]
     pub fn random_u64(&self) -> u64 {
         self.inner.random.next_u64()
     }
 
-    /// Fills `bytes` with randomness from the same source.
+    /// Fills `bytes` from the same source as [`Platform::random_u64`].
     pub fn fill_random(&self, bytes: &mut [u8]) {
         self.inner.random.fill(bytes);
     }
 
-    /// A random (version 4) UUID from the same source.
+    /// Returns a version 4 UUID from the same source as [`Platform::random_u64`].
     #[must_use]
     pub fn random_uuid(&self) -> uuid::Uuid {
         let mut bytes = [0; 16];
@@ -144,15 +143,15 @@ impl Platform {
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// The event loop of the control thread, which is the network thread too: a link that runs on
-    /// it needs no hop to a control actor and back. `None` when simulated.
+    /// Returns the tokio runtime of the control thread, which is also the network thread. A link
+    /// that runs on it reaches control actors without a thread hop. `None` if simulated.
     #[must_use]
     pub fn network(&self) -> Option<tokio::runtime::Handle> {
         self.inner.threads.as_ref().map(|threads| threads.network().clone())
     }
 
-    /// Runs a future on the control thread. It ends with the platform, or when aborted. Should one
-    /// of its polls take long, the watch names the file that this was called from.
+    /// Runs a future on the control thread until it completes, is aborted or the platform stops. If
+    /// a poll blocks the thread, the watchdog logs the source file of the caller.
     #[track_caller]
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
         let name = intern(Location::caller().file());
@@ -161,7 +160,7 @@ impl Platform {
         let future = Pulsing { future: Box::pin(future), pulse, name };
         let accepted = self.inner.control.run(Box::new(move || {
             tokio::task::spawn_local(async move {
-                // Aborted or done is the same to the platform.
+                // It does not matter here whether the future completed or was aborted.
                 let _aborted = future.await;
             });
         }));
@@ -171,11 +170,13 @@ impl Platform {
         TaskHandle { abort }
     }
 
-    /// Runs `work` on the pool of `class`. `name` and `who` are what the watchdog says of it. Waits
-    /// for a place at most until `until`.
+    /// Runs `work` on the pool of `class`, waiting for a free thread until `deadline` at most.
+    /// `name` and `caller` identify the work in the watchdog's warnings.
     ///
     /// # Errors
-    /// When the pool is full, no place is free in time, the work panics or the platform ends.
+    /// [`BlockingError::Busy`] if the queue is full, [`BlockingError::NotStarted`] if the deadline
+    /// expires first, [`BlockingError::Panicked`] if `work` panics, and [`BlockingError::Ended`] if
+    /// the platform stops.
     pub async fn blocking<T: Send + 'static>(
         &self,
         class: BlockingClass,
@@ -188,21 +189,21 @@ impl Platform {
         self.inner.pools.run(simulated, blocking::Ticket { class, name, who, until }, work).await
     }
 
-    /// Ends the threads of a real platform: what still lives on them is dropped, its askers learn
-    /// that the outcome is unknown. For the end of a process, after [`crate::System::shutdown`].
-    /// A simulated node ends by [`SimNode::crash`].
+    /// Stops the threads of a real platform. Remaining actors are dropped, and their pending asks
+    /// end with `Unknown`. Call it at process exit, after [`crate::System::shutdown`]. To stop a
+    /// simulated node, use [`SimNode::crash`].
     pub fn stop(&self) {
         if let Some(threads) = &self.inner.threads {
             threads.stop();
         }
     }
 
-    /// Whether the simulated node runs; a real one has no such gate.
+    /// Returns the run state of a simulated node, or `None` on a real platform.
     pub(crate) fn gate(&self) -> Option<Arc<NodeGate>> {
         self.inner.gate.clone()
     }
 
-    /// Tells `listener` what occupies a thread for too long.
+    /// Registers `listener` for the watchdog's reports.
     pub(crate) fn listen(&self, listener: Weak<dyn StuckListener>) {
         self.inner.listeners.add(listener);
     }

@@ -1,10 +1,9 @@
-//! What time it is to within a tick of the kernel's timer, at a sixth of the price.
+//! A coarse clock that is accurate to one kernel timer tick, at a sixth of the cost.
 //!
-//! A precise reading costs as much as half a short turn, and an ask would need three. The kernel's
-//! coarse clock says cheaply whether its timer has ticked since somebody read the precise one; as
-//! long as it has not, that reading is at most a tick (2 to 10 ms) old, or as late as the timer of
-//! a virtual machine that got no processor. Simulated time never asks it: there, every reading is
-//! tokio's paused clock.
+//! A precise reading costs half as much as a short turn, and an ask would need three.
+//! `CLOCK_MONOTONIC_COARSE` cheaply tells whether the kernel timer has ticked since the last
+//! precise reading. If it has not, that reading is at most one tick (2 to 10 ms) old, or older only
+//! if this is a virtual machine that got no CPU time. Simulations always read tokio's paused clock.
 
 use std::cell::Cell;
 use std::num::NonZeroU64;
@@ -14,51 +13,51 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_getres, clock_gettime};
 use tokio::time::Instant;
 
-/// The longest tick: of a kernel whose timer runs at 100 Hz, the slowest that there is.
+/// The longest possible tick, that of a kernel with a 100 Hz timer.
 const TICK_MAX: Duration = Duration::from_millis(10);
 
-/// Ticks are told apart by every other millisecond.
+/// The shortest tick that can be observed, because tick ids have a resolution of 2 ms.
 const SHORTEST_SEEN: Duration = Duration::from_millis(2);
 
-/// Waits from here on may end a tick early. Lower would let a tick be a large part of a wait,
-/// higher would read the precise clock for ordinary asks.
+/// Timeouts of at least this length may expire one tick early. With a lower value a tick could be a
+/// large part of the timeout; with a higher one ordinary asks would read the precise clock.
 pub(crate) const COARSE_FROM: Duration = Duration::from_secs(1);
 
-/// How time passes where an actor lives.
+/// A cheap source of approximate time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
     Real,
     Simulated,
 }
 
-/// A tick of the kernel's timer; only ever compared with another one of the same thread.
+/// Identifies a kernel timer tick. Only compared with other ticks read on the same thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tick(NonZeroU64);
 
 thread_local! {
-    /// The last precise reading and the tick in which it was made.
+    /// The last precise reading and the tick in which it was taken.
     static LAST: Cell<Option<(Tick, Instant)>> = const { Cell::new(None) };
 }
 
 impl Pace {
-    /// The tick that is now; none where time is simulated.
+    /// Returns the current tick, or `None` in simulated time.
     pub(crate) fn tick(self) -> Option<Tick> {
         if self == Self::Simulated {
             return None;
         }
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE).ok()?;
-        // Milliseconds; odd, so never zero. A timer that ticks each millisecond seems to do so at
-        // every other one.
+        // The lowest bit is set so that the value is never zero. As a result, a 1000 Hz timer
+        // appears to tick every 2 ms.
         let ms = now.tv_sec() * 1000 + now.tv_nsec() / 1_000_000;
         NonZeroU64::new(ms.unsigned_abs() | 1).map(Tick)
     }
 
-    /// When a wait of that length ends that begins now: long ones may end a tick early.
+    /// Returns the start time for a timeout of `wait`. For long timeouts it may be a tick early.
     pub(crate) fn start_of_wait(self, wait: Duration) -> Instant {
         if wait < COARSE_FROM { Instant::now() } else { self.about_now() }
     }
 
-    /// Now, or up to a tick before.
+    /// Returns the current time, up to one tick too early.
     fn about_now(self) -> Instant {
         let Some(tick) = self.tick() else { return Instant::now() };
         match LAST.get() {
@@ -72,7 +71,7 @@ impl Pace {
     }
 }
 
-/// How long a tick of this kernel is; the longest that there is where it does not say.
+/// Returns the length of this kernel's tick, or [`TICK_MAX`] if it cannot be queried.
 pub(crate) fn tick_length() -> Duration {
     static LENGTH: OnceLock<Duration> = OnceLock::new();
     *LENGTH.get_or_init(|| {
@@ -85,8 +84,8 @@ pub(crate) fn tick_length() -> Duration {
 mod tests {
     use super::*;
 
-    // In ticks and not in milliseconds: a virtual machine may get no processor for longer than a
-    // tick, and its timer is late then.
+    // Compares ticks rather than milliseconds: a virtual machine may get no CPU time for longer
+    // than a tick, which delays its timer.
     #[test]
     fn a_long_wait_never_begins_in_an_earlier_tick() {
         for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! Randomness: the operating system's, or a seed's.
+//! Random numbers, seeded by the operating system or by a simulation.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -33,7 +33,7 @@ impl Random {
         }
     }
 
-    /// A number below `bound`. The tiny bias of a remainder does not matter for latencies.
+    /// Returns a number below `bound`. The modulo bias does not matter for simulated latencies.
     pub(super) fn below(&self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
     }

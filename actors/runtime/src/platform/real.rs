@@ -9,16 +9,16 @@ use super::random::Random;
 use super::watch::{Listeners, Overseer};
 use super::{Inner, Lane, LaneWay, Platform};
 
-/// Most worker threads. Actors do no heavy work themselves, so more threads than cores only add
-/// hops between them; the bound is for a mistyped number.
+/// Maximum number of worker threads, to catch typos. Actors do no heavy work themselves, so more
+/// threads than cores only add thread hops.
 const WORKERS_MAX: usize = 256;
 
-/// How many threads a real platform has.
+/// The thread configuration of a real platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RealConfig {
-    /// Name of the control thread, as the system shows it.
+    /// Name of the control thread, as shown by the operating system.
     pub control: String,
-    /// Worker threads beside it; with none the control thread does everything.
+    /// Number of worker threads. With 0, all actors run on the control thread.
     pub workers: usize,
 }
 
@@ -28,46 +28,46 @@ impl Default for RealConfig {
     }
 }
 
-/// Why a real platform did not come up.
+/// Why a real platform could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum PlatformError {
-    /// The operating system refused a thread.
+    /// A thread could not be spawned.
     #[error("cannot start thread {name}")]
     Thread {
-        /// Its name.
+        /// The name of the thread.
         name: String,
-        /// What it said.
+        /// The error from the operating system.
         #[source]
         source: std::io::Error,
     },
-    /// A thread could not make its event loop.
+    /// The tokio runtime of a thread could not be created.
     #[error("cannot make the event loop of thread {name}")]
     EventLoop {
-        /// The thread.
+        /// The name of the thread.
         name: String,
-        /// What the operating system said.
+        /// The error from the operating system.
         #[source]
         source: std::io::Error,
     },
-    /// More than a sane number of workers.
+    /// The number of workers exceeds the limit.
     #[error("{workers} worker threads asked for, at most {WORKERS_MAX} are possible")]
     TooManyWorkers {
-        /// The number.
+        /// The requested number of workers.
         workers: usize,
     },
 }
 
-/// The threads; dropping it stops them.
+/// The threads of a real platform. Dropping this stops them.
 pub(super) struct RealThreads {
     system: actix_rt::System,
     control: Option<JoinHandle<()>>,
     network: tokio::runtime::Handle,
-    /// The watch ends when this is dropped.
+    /// The watchdog thread exits when this is dropped.
     _watch: mpsc::Sender<()>,
 }
 
 impl RealThreads {
-    /// The event loop of the control thread.
+    /// Returns the tokio runtime of the control thread.
     pub(super) fn network(&self) -> &tokio::runtime::Handle {
         &self.network
     }
@@ -80,7 +80,7 @@ impl RealThreads {
 impl Drop for RealThreads {
     fn drop(&mut self) {
         self.stop();
-        // Not joined: the last handle may be dropped on the very thread that ends here.
+        // Do not join: the last handle may be dropped on the control thread itself.
         drop(self.control.take());
     }
 }
@@ -93,10 +93,11 @@ struct Started {
 }
 
 impl Platform {
-    /// Real threads, real time, the system's randomness.
+    /// Starts a platform with real threads, real time and the operating system's randomness.
     ///
     /// # Errors
-    /// When the operating system refuses a thread or an event loop.
+    /// [`PlatformError::Thread`] or [`PlatformError::EventLoop`] if a thread or its runtime cannot
+    /// be created, and [`PlatformError::TooManyWorkers`] if there are more than 256 workers.
     pub fn real(config: RealConfig) -> Result<Self, PlatformError> {
         let RealConfig { control: name, workers } = config;
         if workers > WORKERS_MAX {

@@ -1,8 +1,8 @@
 //! The simulated platform: each node is a task group on the caller's thread.
 //!
-//! A node has its own `LocalSet`, polled as one future. Not polling it pauses the node, dropping it
-//! crashes the node: every actor, timer and task of it is gone in between two polls, as after a
-//! power cut. Time is tokio's paused clock; [`simulate`] makes a runtime that has one.
+//! Each node has its own `LocalSet`, which is polled as one future. Not polling it pauses the node.
+//! Dropping it crashes the node: all its actors, timers and tasks vanish between two polls, as
+//! after a power cut. Time is tokio's paused clock, which [`simulate`] sets up.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,7 +23,7 @@ const RUNNING: u8 = 0;
 const PAUSED: u8 = 1;
 const CRASHED: u8 = 2;
 
-/// Whether a node runs; shared by its platform, its handle and its task group.
+/// Whether a node is running, paused or crashed. Shared by its platform, handle and task group.
 pub(crate) struct NodeGate {
     state: AtomicU8,
     waker: Mutex<Option<Waker>>,
@@ -35,7 +35,7 @@ impl NodeGate {
     }
 
     fn set(&self, to: u8) {
-        // A crash is for ever.
+        // A crash is permanent.
         let from_any = |state| (state != CRASHED).then_some(to);
         let changed = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, from_any);
         let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -47,7 +47,7 @@ impl NodeGate {
     }
 }
 
-/// A simulated node, seen from outside: its power switch and its clock.
+/// A handle to crash or pause a simulated node and to set its wall clock.
 #[derive(Clone)]
 pub struct SimNode {
     gate: Arc<NodeGate>,
@@ -61,40 +61,40 @@ impl std::fmt::Debug for SimNode {
 }
 
 impl SimNode {
-    /// Cuts the power: no further code of the node runs but destructors. Cut it off the simulated
-    /// network too, which otherwise goes on delivering to nobody.
+    /// Cuts the power: only destructors run on the node afterwards. Also disconnect the node from
+    /// the simulated network, which otherwise keeps delivering to it.
     pub fn crash(&self) {
         self.gate.set(CRASHED);
     }
 
-    /// Stops scheduling it, as a stopped virtual machine or a process under a debugger. Its timers
-    /// are late when it resumes.
+    /// Stops scheduling the node, like a paused virtual machine or a process in a debugger. Its
+    /// timers fire late when it resumes.
     pub fn pause(&self) {
         self.gate.set(PAUSED);
     }
 
-    /// Lets it run again.
+    /// Resumes a paused node.
     pub fn resume(&self) {
         self.gate.set(RUNNING);
     }
 
-    /// Whether it has crashed.
+    /// Whether the node has crashed.
     #[must_use]
     pub fn is_crashed(&self) -> bool {
         self.gate.is_crashed()
     }
 
-    /// Makes its wall clock jump by so many microseconds, either way. Monotonic time goes on.
+    /// Moves the wall clock by `offset_us` microseconds. The monotonic clock is not affected.
     pub fn jump_clock(&self, offset_us: i64) {
         self.clock.jump(offset_us);
     }
 }
 
 impl Platform {
-    /// A simulated node; everything random in it comes from `seed`.
+    /// Creates a simulated node that draws all its randomness from `seed`.
     ///
     /// # Panics
-    /// When called outside a `LocalSet` on a paused clock: use [`simulate`].
+    /// If called outside a `LocalSet` with a paused clock. Use [`simulate`].
     #[must_use]
     pub fn simulated(seed: u64) -> Self {
         let gate = Arc::new(NodeGate { state: AtomicU8::new(RUNNING), waker: Mutex::new(None) });
@@ -115,7 +115,7 @@ impl Platform {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The switch of this node; `None` on a real platform.
+    /// Returns the control handle of a simulated node, or `None` on a real platform.
     #[must_use]
     pub fn sim_node(&self) -> Option<SimNode> {
         let gate = self.inner.gate.clone()?;
@@ -127,7 +127,7 @@ async fn run_jobs(mut queue: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = queue.recv().await {
         job();
     }
-    // The last handle is gone, its actors are not: they live until the simulation ends.
+    // The last handle is gone, but the node's actors keep running until the simulation ends.
     std::future::pending::<()>().await;
 }
 
@@ -157,11 +157,11 @@ impl Future for NodeGroup {
     }
 }
 
-/// Runs a simulation: one thread, a paused clock that jumps to the next timer when nothing is
-/// ready. The same future with the same seeds does the same things in the same order.
+/// Runs a simulation on the current thread, with a paused clock that jumps to the next timer when
+/// no task is ready. A run is deterministic for the same future and seeds.
 ///
 /// # Panics
-/// When the operating system refuses an event loop.
+/// If the tokio runtime cannot be created.
 pub fn simulate<F: Future>(simulation: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

@@ -1,10 +1,12 @@
-//! The watch over the platform's threads: what occupies one for too long is named while it does.
+//! The watchdog thread, which reports actors and tasks that block their thread.
 //!
-//! Each thread that runs actors has a [`Pulse`], written by the actors and tasks on it: two plain
-//! stores per turn. A thread of its own reads all of them several times a second. What it has seen
-//! in the same turn for [`STUCK_AFTER`] it tells to the log, and to the systems that listen. It
-//! looks at blocking work too. Deliberately absent: any way to end what is stuck (nothing can end a
-//! thread), and simulated nodes, in which no turn takes time.
+//! Each thread that runs actors has a [`Pulse`], which its actors and tasks update with two plain
+//! stores per turn. The watchdog reads all heartbeats several times per second. If a thread stays
+//! in the same turn for [`STUCK_AFTER`], the watchdog reports that to the log and to the registered
+//! systems. It also checks blocking work and looks for lost wake-ups.
+//!
+//! The watchdog only reports a stall, because a thread cannot be killed. Simulated nodes have no
+//! watchdog, because their turns take no time.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -20,42 +22,42 @@ use super::PlatformError;
 use super::blocking::Watchdog;
 use crate::names::NameId;
 
-/// How long one turn may occupy a thread before it is named. Actors on that thread wait as long,
-/// and the network thread is called silent by its peers after [`gantry_link::quic::PEER_SILENCE`]:
-/// it has to be named well before. Lower cries at a page fault on a busy machine, higher explains a
-/// stall only after its effects were felt.
+/// How long a turn may block its thread before it is reported. The other actors on the thread wait
+/// just as long, and peers consider a node silent if its network thread blocks for
+/// [`gantry_link::quic::PEER_SILENCE`], so the report must come well before that. A much lower
+/// value would report page faults on a busy machine.
 pub const STUCK_AFTER: Duration = Duration::from_millis(500);
 
-/// How often the watch looks. A turn is named at the latest this much after [`STUCK_AFTER`]; more
-/// often wakes an idle machine for nothing.
+/// How often the watchdog reads the heartbeats, and therefore how long after [`STUCK_AFTER`] a
+/// report may come. A shorter interval wakes an idle machine for nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How many looks lie between two at the mailboxes. An actor that has messages and started none in
-/// between, while no thread was stuck, was forgotten. Lower mistakes one that waits its turn on a
-/// busy machine for it, and costs more where there are many; higher lets jobs wait.
+/// Number of polls between two checks for lost wake-ups. An actor has lost a wake-up if it has
+/// messages but started none between two checks, although no thread was stalled. A lower value
+/// misjudges actors on a busy machine and costs more with many actors; a higher one delays jobs.
 const LOOKS_PER_ROUND: u32 = 20;
 
 const WATCH_THREAD: &str = "gantry-watch";
 
 const NAME_BITS: u32 = 16;
 
-/// What one thread does just now.
+/// What a thread is currently running.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
-    /// Number of the actor and name of the turn; zero between turns.
+    /// The actor id and the name of the turn, packed. Zero while no actor or task is being polled.
     doing: AtomicU64,
-    /// How many turns have begun. Written by its thread only.
+    /// Number of turns that have begun. Only the owning thread writes it.
     turns: AtomicU64,
 }
 
 impl Pulse {
-    /// A turn begins: of the actor with that number, or of a task (zero).
+    /// Records the start of a turn of the actor with the given id, or of a task if `actor` is 0.
     pub(crate) fn begin(&self, actor: u64, name: NameId) {
         self.turns.store(self.turns.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.doing.store(actor << NAME_BITS | name.bits(), Ordering::Relaxed);
     }
 
-    /// The thread is given to others.
+    /// Records that the thread returns to the scheduler.
     pub(crate) fn end(&self) {
         self.doing.store(0, Ordering::Relaxed);
     }
@@ -66,7 +68,7 @@ impl Pulse {
     }
 }
 
-/// A future whose polls are seen by the watch.
+/// Wraps a future so that the watchdog sees its polls.
 pub(super) struct Pulsing<F> {
     pub(super) future: F,
     pub(super) pulse: Arc<Pulse>,
@@ -90,46 +92,46 @@ struct Reading {
     turn: u64,
 }
 
-/// Something that occupies a thread.
+/// A report of an actor or task that blocks its thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stuck {
-    /// Number of the actor; zero for a task.
+    /// The actor id, or 0 for a task.
     pub(crate) actor: u64,
-    /// Wire name of its message, name of its continuation, or source file of the task.
+    /// The wire name of the message, the name of the continuation, or the source file of the task.
     pub(crate) during: &'static str,
-    /// Since when at the latest.
+    /// When the watchdog first saw the turn.
     pub(crate) since: Instant,
-    /// For how long at least.
+    /// A lower bound for the duration of the turn.
     pub(crate) took: Duration,
     pub(crate) word: Word,
 }
 
-/// Which time it is that something is named for the same turn.
+/// Distinguishes the successive reports of one stalled turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Word {
-    /// It is stuck.
+    /// The first report.
     First,
-    /// It still is.
+    /// The turn is still running.
     Again,
-    /// It has gone on meanwhile.
+    /// The turn has ended.
     Over,
 }
 
-/// Whoever knows actors by their numbers.
+/// The watchdog's interface to an actor system, which can look up actors by id.
 pub(crate) trait StuckListener: Send + Sync {
-    /// Whether the actor is known here and was named.
+    /// Reports a stall. Returns `false` if the actor does not belong to this system.
     fn stuck(&self, stuck: Stuck) -> bool;
-    /// The actors that have messages and wait for nothing else, with how many they have started.
+    /// Returns the number of started messages for each actor that should be running, by actor id.
     fn due(&self) -> BTreeMap<u64, u64>;
-    /// Wakes an actor that should have run, if it is known here, and says so.
+    /// Wakes an actor that has lost a wake-up and logs an error, if it belongs to this system.
     fn rouse(&self, actor: u64);
 }
 
-/// What the watch has seen of one thread.
+/// What the watchdog last saw of one thread.
 struct Seen {
     reading: Reading,
     since: Instant,
-    /// Named again at twice the time, so that a hang does not fill the log.
+    /// Doubled after each report, so that a hang does not fill the log.
     name_after: Duration,
 }
 
@@ -141,7 +143,7 @@ impl Seen {
     }
 }
 
-/// The judgement of the watch, without its thread.
+/// The stall detection logic, separate from the watchdog thread so that it can be tested.
 struct Judge(Vec<Seen>);
 
 impl Judge {
@@ -151,12 +153,12 @@ impl Judge {
         Self((0..n_threads).map(|_| seen()).collect())
     }
 
-    /// Whether a thread was named and has not gone on.
+    /// Whether a reported stall is still going on.
     fn is_any_stuck(&self) -> bool {
         self.0.iter().any(|seen| seen.name_after > STUCK_AFTER)
     }
 
-    /// What is to be said of a thread that reads like this.
+    /// Takes a new heartbeat sample of `thread` and returns a report if one is due.
     fn look(&mut self, thread: usize, reading: Reading, now: Instant) -> Option<Stuck> {
         let seen = self.0.get_mut(thread)?;
         let took = now.saturating_duration_since(seen.since);
@@ -175,7 +177,7 @@ impl Judge {
     }
 }
 
-/// Finds actors that were forgotten, from what two rounds have in common.
+/// Finds runnable actors that have made no progress between two checks.
 #[derive(Default)]
 struct Round(BTreeMap<u64, u64>);
 
@@ -187,14 +189,14 @@ impl Round {
     }
 }
 
-/// What the watching thread looks at.
+/// The state of the watchdog thread.
 pub(super) struct Overseer {
     pub(super) pulses: Vec<Arc<Pulse>>,
     pub(super) blocking: Arc<Watchdog>,
     pub(super) listeners: Arc<Listeners>,
 }
 
-/// The systems of a platform; those that are gone are forgotten.
+/// The actor systems of a platform. Dropped systems are removed when another one is added.
 #[derive(Default)]
 pub(super) struct Listeners {
     next: AtomicU64,
@@ -232,7 +234,7 @@ impl Listeners {
 }
 
 impl Overseer {
-    /// Starts the watch. It ends when what is returned is dropped.
+    /// Starts the watchdog thread, which exits when the returned sender is dropped.
     pub(super) fn start(self) -> Result<mpsc::Sender<()>, PlatformError> {
         let (alive, gone) = mpsc::channel();
         let thread = std::thread::Builder::new().name(WATCH_THREAD.into());
@@ -258,7 +260,7 @@ impl Overseer {
             self.blocking.look();
             looks += 1;
             if judge.is_any_stuck() {
-                // Actors on a stuck thread are waiting for it. They were not forgotten.
+                // Actors on a stalled thread make no progress, but have not lost a wake-up.
                 round = Round::default();
                 looks = 0;
             } else if looks >= LOOKS_PER_ROUND {

@@ -1,4 +1,4 @@
-//! Who lives here: the actors of one system by path, whatever their types.
+//! The registry of a system's actors by path, with their types erased.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::delivery::Terms;
 use crate::mailbox::{Facts, Mailbox};
 use crate::protocol::{Asker, Protocol, Undelivered};
 
-/// An actor whose type is not known here.
+/// The mailbox of an actor, with the actor's type erased.
 pub(crate) trait Live: Send + Sync {
     fn facts(&self) -> &Facts;
     fn depth(&self) -> (u64, u64);
@@ -21,9 +21,9 @@ pub(crate) trait Live: Send + Sync {
     fn due(&self) -> Option<u64>;
     /// See [`Mailbox::rouse`].
     fn rouse(&self);
-    /// Tells it to stop after its current turn; `false` when it has.
+    /// Signals the actor to stop after its current turn. Returns `false` if it has already stopped.
     fn order_stop(&self, why: String) -> bool;
-    /// Tells it that a child's failure escalated to it.
+    /// Signals an escalated failure of a child. Returns `false` if the actor has already stopped.
     fn order_fail(&self, text: String) -> bool;
     fn close_if_empty(&self, why: &str) -> bool;
     fn access(&self, message: &str) -> Option<Access>;
@@ -102,12 +102,12 @@ impl<A: Actor> Live for Mailbox<A> {
 #[derive(Default)]
 pub(crate) struct Directory {
     actors: BTreeMap<ActorPath, Arc<dyn Live>>,
-    /// Those with a parent, by that and by age.
+    /// The children of each parent by actor id, that is, in spawn order.
     children: BTreeMap<ActorPath, BTreeMap<u64, Arc<dyn Live>>>,
 }
 
-/// The number of the next actor, in the order of spawning. Numbers are unique in the process, so
-/// that the watch over threads knows an actor by its number whatever system it belongs to.
+/// Returns the next actor id. Ids increase in spawn order and are unique in the process, so that
+/// the watchdog can identify an actor regardless of its system.
 pub(crate) fn next_order() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
@@ -122,12 +122,12 @@ impl Directory {
         self.actors.len()
     }
 
-    /// The actor of that number. A search: for what happens rarely.
+    /// Finds an actor by id. This is a linear search, meant for rare events.
     pub(crate) fn by_order(&self, order: u64) -> Option<Arc<dyn Live>> {
         self.actors.values().find(|live| live.facts().order == order).cloned()
     }
 
-    /// The caller has seen that the path is free.
+    /// Adds an actor. The caller must have checked that the path is free.
     pub(crate) fn add(&mut self, live: Arc<dyn Live>) {
         let facts = live.facts();
         if let Some(parent) = &facts.parent {
@@ -139,7 +139,7 @@ impl Directory {
         debug_assert!(former.is_none(), "two actors at one path");
     }
 
-    /// Removes this very actor; another that has taken its path since stays.
+    /// Removes the actor at `path`, unless another actor with a different id has replaced it.
     pub(crate) fn remove(&mut self, path: &ActorPath, order: u64) {
         let Some(live) = self.actors.get(path) else { return };
         if live.facts().order != order {
@@ -156,12 +156,12 @@ impl Directory {
         self.actors.remove(path);
     }
 
-    /// All of them, by path.
+    /// Returns all actors, sorted by path.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<dyn Live>> {
         self.actors.values()
     }
 
-    /// Those with this parent, in the order of spawning.
+    /// Returns the children of `parent` in spawn order.
     pub(crate) fn children(&self, parent: &ActorPath) -> Vec<Arc<dyn Live>> {
         self.children.get(parent).map(|c| c.values().cloned().collect()).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! What a system tells about itself to whoever listens.
+//! Events and introspection data that a system publishes.
 
 use std::time::Duration;
 
@@ -7,126 +7,126 @@ use gantry_wire::{ActorPath, NodeId};
 use crate::flight::{FlightRecord, Stall};
 use crate::system::Thread;
 
-/// Events kept for a listener that lags. A listener that reads at all misses nothing in ordinary
-/// life; lower would lose the cause of a cascade of panics, higher keeps more text in memory.
+/// Number of events buffered for a lagging subscriber, enough for any subscriber in normal
+/// operation. A lower value would lose the cause of a cascade of panics; a higher one costs memory.
 pub const EVENTS_KEPT: usize = 1024;
 
 /// Something that happened to an actor or to a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SystemEvent {
-    /// Code of an actor panicked, or a child's failure escalated to it.
+    /// An actor panicked, or a child's failure escalated to it.
     Failed {
-        /// The actor.
+        /// The path of the actor.
         path: ActorPath,
-        /// What it was doing: a wire name, or the name of a continuation.
+        /// The name of the turn: a wire name or the name of a continuation.
         during: &'static str,
-        /// The panic's text.
+        /// The panic message.
         text: String,
     },
-    /// It was made again.
+    /// An actor was restarted after a failure.
     Restarted {
-        /// The actor.
+        /// The path of the actor.
         path: ActorPath,
-        /// How often by now.
+        /// The total number of restarts so far.
         restarts: u32,
     },
-    /// One turn of it occupies its thread for longer than [`crate::STUCK_AFTER`]. Said while that
-    /// is so, again at each doubling.
+    /// A turn has blocked its thread for longer than [`crate::STUCK_AFTER`]. Published while the
+    /// turn is still running, and again each time its duration doubles.
     Stuck {
-        /// The actor.
+        /// The path of the actor.
         path: ActorPath,
-        /// What it is doing: a wire name, or the name of a continuation.
+        /// The name of the turn: a wire name or the name of a continuation.
         during: &'static str,
-        /// For how long by now.
+        /// The duration of the turn so far.
         took: Duration,
     },
-    /// It failed too often and was stopped.
+    /// An actor exceeded its restart limit and was stopped.
     Escalated {
-        /// The actor.
+        /// The path of the actor.
         path: ActorPath,
-        /// The parent that fails for it, if one lives and is meant to.
+        /// The parent that the failure was escalated to, if any.
         parent: Option<ActorPath>,
-        /// The text of the last failure.
+        /// The message of the last failure.
         text: String,
     },
-    /// A message from a peer was refused.
+    /// A message from a peer was rejected.
     Rejected {
-        /// The peer.
+        /// The peer that sent the message.
         from: NodeId,
-        /// The receiver that it named.
+        /// The path of the intended receiver.
         path: ActorPath,
-        /// The wire name that it gave.
+        /// The wire name of the message.
         message: String,
-        /// Why.
+        /// Why the message was rejected.
         reason: String,
     },
 }
 
-/// What became of an actor that is watched.
+/// An event of a watched actor.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ActorEvent {
-    /// No actor lives at the path, or the one that did has stopped for good.
+    /// There is no actor at the path, or the actor has stopped permanently.
     Stopped {
-        /// Why.
+        /// Why the actor stopped or was not found.
         reason: String,
     },
-    /// It failed and was made again: its state is fresh.
+    /// The actor failed and was restarted with fresh state.
     Restarted,
-    /// It failed too often and was stopped.
+    /// The actor exceeded its restart limit and was stopped.
     Escalated {
-        /// The text of the last failure.
+        /// The message of the last failure.
         text: String,
     },
-    /// The connection to the node it lives on ended.
+    /// The connection to the actor's node was lost.
     NodeDown {
-        /// How sure it is that the actor is gone.
+        /// How certain it is that the actor is gone.
         certainty: NodeCertainty,
     },
-    /// So many events were lost because this watcher was slow; look again.
+    /// This many events were lost because the watcher lagged. Check the actor's state again.
     Missed(u64),
 }
 
-/// [`gantry_link::Certainty`] in a form that travels.
+/// A serializable form of [`gantry_link::Certainty`].
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeCertainty {
-    /// A timer said so.
+    /// The node has timed out, but may still be running.
     Silent,
-    /// It said goodbye, or a new boot of it appeared.
+    /// The node closed the connection, or has reappeared with a new boot id.
     Gone,
-    /// Proven powerless. Only this permits taking over what it held.
+    /// The node is known to be powered off. Only this permits taking over its resources.
     Fenced,
 }
 
-/// One actor as a debugger sees it.
+/// Diagnostic information about an actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorInfo {
-    /// Where it lives.
+    /// The path of the actor.
     pub path: ActorPath,
-    /// [`crate::Actor::KIND`].
+    /// The actor's [`crate::Actor::KIND`].
     pub kind: &'static str,
-    /// To whom its failures escalate.
+    /// The parent that failures escalate to.
     pub parent: Option<ActorPath>,
-    /// The thread it was given.
+    /// The thread that was requested at spawn time.
     pub thread: Thread,
-    /// Messages that have not started.
+    /// Number of messages that have not started.
     pub mailbox_messages: u64,
-    /// Their bytes.
+    /// Total size of these messages in bytes.
     pub mailbox_bytes: u64,
-    /// Turns so far: messages and continuations.
+    /// Number of turns so far, including continuations.
     pub handled: u64,
-    /// How often it was made again.
+    /// Number of restarts after failures.
     pub restarts: u32,
-    /// How many of its turns were found to occupy their thread for too long.
+    /// Number of turns that blocked their thread for longer than [`crate::STUCK_AFTER`].
     pub stalls: u32,
-    /// The last of them.
+    /// The most recent stall.
     pub last_stall: Option<Stall>,
-    /// It failed and waits to be made again.
+    /// Whether the actor has failed and is waiting to be restarted.
     pub is_down: bool,
-    /// The turn that runs now, and for how long.
+    /// The name of the running turn, and how long it has been running.
     pub busy: Option<(&'static str, Duration)>,
     /// The slowest turns by name, slowest first.
     pub slowest: Vec<(&'static str, Duration)>,

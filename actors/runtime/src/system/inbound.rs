@@ -1,4 +1,4 @@
-//! What comes from other nodes: checked, decoded, delivered or passed on.
+//! Inbound messages from other nodes: authorization, delivery and forwarding.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::delivery::{Delivery, Sender, Terms, instant_after};
 use crate::mailbox::Refusal;
 use crate::protocol::{Asker, Undelivered};
 
-/// The receiving side that a link is given.
+/// Receives the messages from a link.
 struct Dispatcher {
     system: System,
-    /// Refused messages are counted in the log: a peer can send any number of them.
+    /// Throttles the log of rejected messages, because a peer can send any number of them.
     refused: Mutex<Tally>,
 }
 
@@ -27,16 +27,16 @@ enum Way {
 }
 
 impl System {
-    /// The receiving side of this system, for a link.
+    /// Returns the receiver to which a link must pass incoming messages.
     #[must_use]
     pub fn inbound(&self) -> Arc<dyn Inbound> {
         Arc::new(Dispatcher { system: self.clone(), refused: Mutex::default() })
     }
 }
 
-/// Whose rights a message from `peer` carries. A node may name the peer that it passes a message on
-/// for, and so lend it less than its own rights, never more: for an administrator, a node that may
-/// change nothing can only look.
+/// Returns the role whose permissions a message from `peer` has. A node may name the `origin` on
+/// whose behalf it forwards a message, which can only reduce the permissions. An administrator's
+/// message forwarded by an ordinary node is therefore read-only.
 fn effective_role(peer: Role, origin: Option<Role>) -> Role {
     match (peer, origin) {
         (Role::Candidate, Some(origin)) => origin,
@@ -62,7 +62,7 @@ impl Dispatcher {
                         reason: format!("{} was forwarded {HOPS_MAX} times", envelope.to),
                     });
                 }
-                // It may wait in a queue, where it must not hold the whole buffer that it came in.
+                // Copy the body, so that a queued envelope does not pin the whole receive buffer.
                 envelope.body = Bytes::copy_from_slice(&envelope.body);
                 envelope.origin = Some(role);
                 envelope.hops += 1;
@@ -71,7 +71,7 @@ impl Dispatcher {
         }
     }
 
-    /// The one place where the right to send a message is checked.
+    /// Checks whether the sender may send this message. No other code authorizes deliveries.
     fn admit(
         &self,
         live: &dyn Live,
@@ -116,7 +116,7 @@ impl Dispatcher {
         }))
     }
 
-    /// Delivers through `send`; an actor that was passivated just now is activated again, once.
+    /// Delivers with `send`. If the actor has just been passivated, activates it and retries once.
     fn deliver<T>(
         &self,
         live: &Arc<dyn Live>,
@@ -157,7 +157,8 @@ impl Dispatcher {
     fn try_tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
         let (way, envelope) = self.way(from, envelope)?;
         match way {
-            // The other node would refuse it, but a tell has no answer that could be counted here.
+            // The target would reject it, but a tell has no reply, so the rejection would not be
+            // counted here.
             Way::PassOn(_) if envelope.origin.is_some_and(|role| !role.may(Access::Read)) => {
                 Err(NotDelivered::Forbidden {
                     role: from.role.to_string(),
@@ -196,8 +197,8 @@ impl Dispatcher {
         }
     }
 
-    /// Brings back what another node answers, or that the receiver has left it. It has started as
-    /// far as this one can know.
+    /// Relays the reply to a forwarded ask, or answers `Unknown` if the receiver moves to another
+    /// node first. The ask counts as started, because this node cannot tell whether it has.
     fn pass_on(
         &self,
         passed_on: BoxFuture<'static, Result<Bytes, AskError>>,
@@ -220,7 +221,7 @@ impl Dispatcher {
         });
     }
 
-    /// Runs `f` and tells whoever listens when it refuses.
+    /// Runs `f`, and logs and publishes the rejection if it fails.
     fn heard<T>(
         &self,
         from: &Peer,

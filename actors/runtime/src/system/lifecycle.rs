@@ -1,4 +1,4 @@
-//! Spawning, stopping, failing, escalating, shutting down.
+//! The life cycle of actors: spawning, stopping, failure escalation and shutdown.
 
 use std::any::TypeId;
 use std::borrow::Borrow;
@@ -21,35 +21,35 @@ use crate::protocol::Protocol;
 use crate::reference::LocalRef;
 use crate::supervision::Escalation;
 
-/// Most actors in one system. A node with 5,000 guests has some 20,000; a hundred times that is
-/// 3 GiB of idle actors. Lower would refuse honest use, higher would only let a leak take the node
-/// down before anybody is told.
+/// Maximum number of actors in a system. A node with 5,000 guests has about 20,000, and a hundred
+/// times as many idle actors take 3 GiB. A lower value could reject legitimate use; a higher one
+/// would let a leak bring the node down before it is reported.
 pub const ACTORS_MAX: usize = 2_000_000;
 
-/// Why an actor was not spawned. Nothing has happened.
+/// Why an actor could not be spawned. The attempt has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpawnError {
-    /// One lives there, or has not quite stopped.
+    /// An actor exists at the path, or has not finished stopping.
     #[error("cannot spawn {0}: an actor lives at that path")]
     AlreadyLive(ActorPath),
-    /// There are [`ACTORS_MAX`].
+    /// The system already has [`ACTORS_MAX`] actors.
     #[error("cannot spawn {0}: the system has {ACTORS_MAX} actors")]
     TooMany(ActorPath),
-    /// The system shuts down, or its threads have ended.
+    /// The system is shutting down, or its threads have ended.
     #[error("cannot spawn {0}: the system is shutting down")]
     ShuttingDown(ActorPath),
 }
 
-/// How an actor ended.
+/// Why an actor ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// It was told to, or did so itself.
+    /// The actor was told to stop or stopped itself, for the given reason.
     Stopped(String),
-    /// It was idle; a message to its path may activate it again.
+    /// The actor was idle. A message to its path may activate it again.
     Passivated,
-    /// It failed too often.
+    /// The actor exceeded its restart limit.
     GaveUp {
-        /// The text of the last failure.
+        /// The message of the last failure.
         text: String,
     },
 }
@@ -74,11 +74,11 @@ impl Inner {
     }
 
     fn say(&self, event: SystemEvent) {
-        // Nobody listening is no failure.
+        // It is not an error if there are no subscribers.
         let _listeners = self.events.send(event);
     }
 
-    /// An actor occupies its thread for too long, or did until now.
+    /// Records and reports that an actor is blocking its thread, or has stopped doing so.
     fn actor_stuck(&self, facts: &Facts, stuck: Stuck) {
         let Stuck { during, since, took, word, .. } = stuck;
         let path = facts.path.as_str();
@@ -117,11 +117,11 @@ impl StuckListener for Inner {
 }
 
 impl System {
-    /// Makes an actor at `path`. The factory runs on the actor's thread, and again at each restart.
-    /// The ref can be used at once.
+    /// Spawns an actor at `path`. `factory` runs on the actor's thread, at the start and at each
+    /// restart. The returned ref can be used immediately.
     ///
     /// # Errors
-    /// When the path is taken, there are too many actors, or the system shuts down.
+    /// [`SpawnError::AlreadyLive`], [`SpawnError::TooMany`] or [`SpawnError::ShuttingDown`].
     pub fn spawn<A: Actor>(
         &self,
         path: ActorPath,
@@ -164,20 +164,20 @@ impl System {
         Ok(LocalRef::new(mailbox))
     }
 
-    /// Whether an actor lives at `path` here.
+    /// Whether a local actor exists at `path`.
     #[must_use]
     pub fn is_live(&self, path: &ActorPath) -> bool {
         self.inner.read_directory().find(path).is_some()
     }
 
-    /// Tells the actor at `path` to stop after its current turn, and its children after it. What is
-    /// queued is *not started*. `false` when none lives there.
+    /// Stops the actor at `path` after its current turn, and then its children. Queued asks fail
+    /// with `NotStarted`. Returns `false` if there is no such actor.
     pub fn stop(&self, path: impl Borrow<ActorPath>) -> bool {
         let live = self.inner.read_directory().find(path.borrow());
         live.is_some_and(|live| live.order_stop("it was told to stop".into()))
     }
 
-    /// [`System::stop`], and waits until it has stopped. `false` when the deadline comes first.
+    /// Like [`System::stop`], but waits until the actor is gone. Returns `false` on timeout.
     pub async fn stop_and_wait(
         &self,
         path: impl Borrow<ActorPath>,
@@ -192,11 +192,11 @@ impl System {
         tokio::time::timeout_at(deadline, self.ended(path, order)).await.is_ok()
     }
 
-    /// Waits until this very actor is gone from the directory.
+    /// Waits until the actor with this id has been removed from the directory.
     async fn ended(&self, path: &ActorPath, order: u64) {
         loop {
             let mut changed = std::pin::pin!(self.inner.ended.notified());
-            // Enabled before looking, so that an end between the two is not missed.
+            // Register before checking, so that a removal in between is not missed.
             changed.as_mut().enable();
             let live = self.inner.read_directory().find(path);
             if live.is_none_or(|live| live.facts().order != order) {
@@ -206,12 +206,12 @@ impl System {
         }
     }
 
-    /// Stops every actor, the youngest first, waiting for each; then closes the link. All within
-    /// `grace`. `false` when something had not stopped by then.
+    /// Stops all actors one by one in reverse spawn order, then closes the link, all within
+    /// `grace`. Returns `false` if an actor has not stopped in time.
     pub async fn shutdown(&self, grace: Duration) -> bool {
         let deadline = Deadline::from(grace).instant();
         let mut live: Vec<_> = {
-            // Under the lock that spawning takes: nothing is added after this list is made.
+            // `spawn` takes the same lock, so no actor is added after this list is made.
             let directory = self.inner.write_directory();
             self.inner.closing.store(true, Ordering::Release);
             directory.all().cloned().collect()
@@ -233,14 +233,13 @@ impl System {
         all_stopped
     }
 
-    /// Lets go of what the system keeps and what may keep the system in turn: link, router,
-    /// activators, actors. Without it their memory stays for as long as the process lives. For
-    /// whoever has a system that ended without [`System::shutdown`], as a simulated node that has
-    /// crashed; what is sent through its refs afterwards is not delivered.
+    /// Drops the link, router, activators and actors. They may hold references to the system, and
+    /// these cycles would otherwise leak. Call it for a system that ended without
+    /// [`System::shutdown`], such as a crashed simulated node. Later messages are not delivered.
     pub fn dismantle(&self) {
         let inner = &self.inner;
         inner.closing.store(true, Ordering::Release);
-        // Dropped after each lock is free again: what goes may look around in the system.
+        // Drop the values after releasing the locks, because destructors may use the system.
         let link = inner.link.write().unwrap_or_else(PoisonError::into_inner).take();
         let router = inner.router.write().unwrap_or_else(PoisonError::into_inner).take();
         let activators =
@@ -264,7 +263,7 @@ impl System {
         }
     }
 
-    /// One protocol per type of actor, shared by all of them.
+    /// Returns the protocol of `A`, which all actors of that type share.
     fn protocol_of<A: Actor>(&self) -> Arc<Protocol<A>> {
         let mut protocols = self.inner.protocols.lock().unwrap_or_else(PoisonError::into_inner);
         let known =
@@ -290,8 +289,8 @@ impl System {
         self.tell_watchers(&facts.path, &ActorEvent::Restarted);
     }
 
-    /// Closes the gate of an idle actor and forgets it, at once: whoever finds it closed finds
-    /// nothing at the path when looking again.
+    /// Closes the mailbox of an idle actor and unregisters it under one lock, so that a sender that
+    /// finds the mailbox closed then finds the path free. Returns `false` if it was not empty.
     pub(crate) fn passivate(&self, live: &dyn Live) -> bool {
         let mut directory = self.inner.write_directory();
         let closed = live.close_if_empty("passivated");
@@ -301,7 +300,7 @@ impl System {
         closed
     }
 
-    /// The last word about an actor: forgets it, tells watchers, its parent and its children.
+    /// Unregisters an actor that has ended, stops its children and notifies watchers and parent.
     pub(crate) fn actor_ended(&self, facts: &Facts, how: Ending, escalation: Escalation) {
         self.inner.write_directory().remove(&facts.path, facts.order);
         let children = self.inner.read_directory().children(&facts.path);
@@ -314,7 +313,7 @@ impl System {
                 tracing::debug!(path = facts.path.as_str(), reason, "an actor stopped");
                 self.tell_watchers(&facts.path, &ActorEvent::Stopped { reason });
             }
-            // Virtual: for a watcher it is as alive as before.
+            // Watchers are not notified, because a passivated virtual actor logically still exists.
             Ending::Passivated => tracing::trace!(path = facts.path.as_str(), "passivated"),
         }
         self.inner.ended.notify_waiters();

@@ -1,4 +1,4 @@
-//! The system: one per node. Spawns, finds, routes, watches, stops.
+//! The actor system of a node, which spawns, finds, watches and stops actors and routes messages.
 
 mod directory;
 mod events;
@@ -31,48 +31,49 @@ use crate::platform::{Platform, StuckListener};
 use crate::reference::ActorRef;
 use crate::supervision::Supervision;
 
-/// Which run of which node a system is.
+/// The identity of a system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemConfig {
-    /// This node.
+    /// The id of this node.
     pub node: NodeId,
-    /// This run of it.
+    /// The id of this run of the node's daemon.
     pub boot: BootId,
 }
 
-/// Where an actor runs.
+/// The thread that an actor runs on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Thread {
-    /// Beside the control actors: for what answers to the network and never takes long.
+    /// The control thread, for actors that answer network requests and never take long.
     Control,
-    /// The worker of this number (modulo how many there are): actors that talk a lot share one, a
-    /// hop between threads costs more than a message.
+    /// The worker with this index, modulo the number of workers. Actors that exchange many messages
+    /// should share a worker, because a thread hop costs more than a message.
     Worker(usize),
-    /// A worker in turn.
+    /// The next worker in round-robin order.
     #[default]
     Any,
 }
 
-/// How an actor is to live.
+/// Options for [`System::spawn`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpawnOptions {
-    /// Where it runs.
+    /// The thread that the actor runs on.
     pub thread: Thread,
-    /// What its mailbox holds.
+    /// The capacity of the mailbox.
     pub mailbox: MailboxLimits,
-    /// What happens when it fails.
+    /// The restart policy.
     pub supervision: Supervision,
-    /// To whom its failures escalate, and with whom it stops. It need not be an actor that lives.
+    /// The path that failures escalate to and whose end stops this actor. No actor needs to exist
+    /// at that path.
     pub parent: Option<ActorPath>,
-    /// Stop it after so long without a message, a future or a timer. A message that comes meanwhile
-    /// is not lost: it is handled by a fresh one.
+    /// Stops the actor after this long without a message, future or timer. A message that arrives
+    /// while the actor is stopping is handled by a new instance.
     pub passivate_after: Option<Duration>,
-    /// For an entity that moves between nodes: how often it has moved. Senders that believe in
-    /// another number are refused.
+    /// For an entity that moves between nodes, the number of moves so far. Messages that expect a
+    /// different incarnation are rejected.
     pub incarnation: Option<IncarnationId>,
 }
 
-/// The actors of one node, and the way to those of others. A handle: clones are the same system.
+/// The actors of one node and its connection to other nodes. Clones refer to the same system.
 #[derive(Clone)]
 pub struct System {
     inner: Arc<Inner>,
@@ -90,7 +91,7 @@ struct Inner {
     watches: Mutex<Watches>,
     events: broadcast::Sender<SystemEvent>,
     nodes: broadcast::Sender<PeerEvent>,
-    /// Somebody ended; whoever waits for that looks again.
+    /// Notified whenever an actor ends.
     ended: Notify,
     closing: AtomicBool,
     next_worker: AtomicUsize,
@@ -103,7 +104,7 @@ impl std::fmt::Debug for System {
 }
 
 impl System {
-    /// A system without actors, router or link.
+    /// Creates a system without actors, router or link.
     #[must_use]
     pub fn new(platform: Platform, config: SystemConfig) -> Self {
         let epoch = platform.clock().now();
@@ -130,59 +131,58 @@ impl System {
         system
     }
 
-    /// The platform below.
+    /// Returns the platform that the system runs on.
     #[must_use]
     pub fn platform(&self) -> &Platform {
         &self.inner.platform
     }
 
-    /// This node.
+    /// Returns the id of this node.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.inner.config.node
     }
 
-    /// This run of it.
+    /// Returns the id of this run of the node's daemon.
     #[must_use]
     pub fn boot(&self) -> BootId {
         self.inner.config.boot
     }
 
-    /// When it was made: the beginning of the times in [`FlightLog`]s.
+    /// Returns when the system was created. The times in a [`FlightLog`] are relative to it.
     #[must_use]
     pub fn started_at(&self) -> Instant {
         self.inner.epoch
     }
 
-    /// A ref to whoever is at `path`, looked up at each send: an actor that lives here, else where
-    /// the router says; what belongs here and does not live is activated.
+    /// Returns a ref that resolves `path` at each send: to a live local actor if there is one, or
+    /// else through the router. A virtual actor that belongs on this node is activated on demand.
     ///
-    /// Only messages in the receiver's [`crate::Protocol`] go this way.
+    /// Only messages in the receiver's [`crate::Protocol`] can be sent through this ref.
     #[must_use]
     pub fn actor_ref<M: Message>(&self, path: ActorPath) -> ActorRef<M> {
         ActorRef::at_path(self.clone(), path)
     }
 
-    /// A ref to `path` on a given node, whatever the router says.
+    /// Returns a ref to `path` on `node`, ignoring the router.
     #[must_use]
     pub fn remote<M: Message>(&self, node: NodeId, path: ActorPath) -> ActorRef<M> {
         ActorRef::at_node(self.clone(), node, path)
     }
 
-    /// Failures, restarts, escalations and refusals from now on.
+    /// Subscribes to failures, restarts, stalls, escalations and rejected messages.
     #[must_use]
     pub fn events(&self) -> broadcast::Receiver<SystemEvent> {
         self.inner.events.subscribe()
     }
 
-    /// Changes in the life of nodes from now on: the link's, and what
-    /// [`System::node_fenced`] proves.
+    /// Subscribes to node status changes, both from the link and from [`System::node_fenced`].
     #[must_use]
     pub fn watch_nodes(&self) -> broadcast::Receiver<PeerEvent> {
         self.inner.nodes.subscribe()
     }
 
-    /// Runs a future on the platform; the handle can abort it.
+    /// Runs a future on the control thread. The returned handle can abort it.
     #[track_caller]
     pub fn spawn_task(
         &self,
@@ -191,7 +191,7 @@ impl System {
         self.inner.platform.spawn(future)
     }
 
-    /// The actors that live here, by path.
+    /// Lists the local actors, sorted by path.
     #[must_use]
     pub fn actors(&self) -> Vec<ActorInfo> {
         let live: Vec<_> = self.inner.read_directory().all().cloned().collect();
@@ -199,7 +199,7 @@ impl System {
         live.iter().map(|live| info(live.as_ref(), now)).collect()
     }
 
-    /// The last turns of the actor at `path`, oldest first; `None` when none lives there.
+    /// Returns the last turns of the actor at `path`, oldest first, or `None` if it does not exist.
     #[must_use]
     pub fn flight(&self, path: &ActorPath) -> Option<FlightLog> {
         let live = self.inner.read_directory().find(path)?;

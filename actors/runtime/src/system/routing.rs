@@ -1,4 +1,4 @@
-//! Where a path lives: here, on another node, or nowhere yet.
+//! Routing: resolves an actor path to a local actor or to another node.
 
 use std::sync::{Arc, PoisonError};
 
@@ -8,28 +8,28 @@ use tokio::sync::Notify;
 
 use super::{Live, System};
 
-/// Where the router believes an actor to live.
+/// Where an actor is, according to the router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// On this node.
     Here,
-    /// On that one.
+    /// On the given node.
     Node(NodeId),
-    /// Nobody knows at the moment, for this reason (no leader, no such entity).
+    /// Currently unknown, for the given reason (such as no leader, or no such entity).
     Unknown(String),
 }
 
-/// Knows on which node an actor lives. Asked at each send to a path that is not live here, so it
-/// answers from memory.
+/// Maps actor paths to nodes. It is called for each send to a path that is not live locally, so it
+/// must answer from memory.
 pub trait Router: Send + Sync + 'static {
-    /// Where `path` lives, for a message that `from` has sent here; `None` is this node itself. A
-    /// node that knows only its own actors passes on what a client asks, and keeps what another
-    /// node sends: that one knew where it goes.
+    /// Locates `path` for a message from the peer `from`, or from this node if `from` is `None`. A
+    /// node that knows only its own actors forwards requests from clients, but keeps messages from
+    /// other nodes, which have already routed them.
     fn locate(&self, path: &ActorPath, from: Option<&Peer>) -> Location;
 
-    /// Why the actor at `path`, which lives here, must not be reached by what `from` has sent: it
-    /// may not know that its time is over. Asked for every such message; nothing of what this node
-    /// sends itself.
+    /// Returns a reason if the local actor at `path` must not receive messages from `from`, for
+    /// example because it is stale and does not know that yet. Called for every message from a
+    /// peer to a live actor, but never for local messages.
     fn refusal(&self, path: &ActorPath, from: &Peer) -> Option<String> {
         let _ = (path, from);
         None
@@ -40,25 +40,24 @@ pub trait Router: Send + Sync + 'static {
         false
     }
 
-    /// The role of `from` for the actor at `path`. A certificate says what its holder was when it
-    /// was issued; who knows what became of that since says so here, and never grants more.
+    /// Returns the current role of `from` for the actor at `path`. A certificate has the role at
+    /// the time it was issued. The router can reflect a later demotion, but must never grant more.
     fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
         let _ = path;
         from.role
     }
 
-    /// The nodes that may pass on what an administrator orders, for people.
+    /// Names the nodes that may forward an administrator's commands, for an error message.
     fn doors(&self) -> String {
         "others".to_owned()
     }
 
-    /// Changes whenever something may live elsewhere than before. What was passed on to a node and
-    /// is not answered yet is then looked at again: where its receiver is known to live elsewhere,
-    /// the asker hears *unknown* at once, and not when that node is found to be silent. Without it
-    /// the asker waits for that.
+    /// Returns a `Notify` that fires whenever an actor may have moved. Pending forwarded asks are
+    /// then checked again: if the receiver is now on another node, the ask fails with `Unknown`
+    /// immediately. With `None`, the asker waits until the old node times out.
     ///
-    /// Who waits for it is woken in the order in which they began to wait, which a watch channel of
-    /// tokio does not promise: one seed would be several runs.
+    /// `Notify` wakes its waiters in FIFO order. A tokio watch channel does not, which would make
+    /// simulations nondeterministic.
     fn moves(&self) -> Option<Arc<Notify>> {
         None
     }
@@ -74,17 +73,17 @@ pub(crate) enum Place {
 }
 
 impl System {
-    /// Sets who knows where actors live. Without a router everything lives here.
+    /// Sets the router. Without one, every path is local.
     pub fn set_router(&self, router: Arc<dyn Router>) {
         *self.inner.router.write().unwrap_or_else(PoisonError::into_inner) = Some(router);
     }
 
-    /// The role of a peer for the actor at `path`.
+    /// Returns the current role of a peer for the actor at `path`.
     pub(super) fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
         self.router().map_or(from.role, |router| router.standing(path, from))
     }
 
-    /// Who has sent what is refused, for people.
+    /// Describes the sender of a forbidden message, for the error message.
     pub(super) fn refused_role(&self, from: &Peer, role: Role, origin: Option<Role>) -> String {
         match self.router().filter(|_| (from.role, origin) == (Role::Node, Some(Role::Admin))) {
             Some(router) => format!(
@@ -100,8 +99,8 @@ impl System {
         self.inner.router.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Makes the actors of a kind (first segment of their path) virtual: when a message comes for
-    /// one that belongs here and is not live, `activate` spawns it, or refuses.
+    /// Makes the actors of `kind` (the first path segment) virtual. If a message arrives for one
+    /// that belongs on this node but is not live, `activate` spawns it or returns an error.
     pub fn set_activator(
         &self,
         kind: &'static str,
@@ -111,13 +110,13 @@ impl System {
         activators.insert(kind, Arc::new(activate));
     }
 
-    /// The link, once attached.
+    /// Returns the link if one is attached.
     #[must_use]
     pub fn link(&self) -> Option<Arc<dyn Link>> {
         self.inner.link.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The link, or why nothing can be sent to another node.
+    /// Returns the link, or `Unreachable` if none is attached.
     pub(crate) fn linked(&self) -> Result<Arc<dyn Link>, NotDelivered> {
         self.link().ok_or_else(|| NotDelivered::Unreachable {
             node: "any".into(),
@@ -125,8 +124,8 @@ impl System {
         })
     }
 
-    /// Where a message for `path` goes now. What lives here is met here, also when the router has
-    /// already heard that it moves: its last messages must reach it.
+    /// Resolves `path`, activating the actor if necessary. A live local actor is preferred even if
+    /// the router already knows that it is moving, because its last messages must reach it.
     pub(crate) fn place(
         &self,
         path: &ActorPath,
@@ -135,12 +134,12 @@ impl System {
         self.place_or(path, from, |path| self.activate(path))
     }
 
-    /// The same for who sends nothing: it activates no actor.
+    /// Resolves `path` without activating an actor.
     pub(super) fn place_of_live(&self, path: &ActorPath) -> Result<Place, NotDelivered> {
         self.place_or(path, None, |path| Err(NotDelivered::NoSuchActor(path.to_string())))
     }
 
-    /// `absent` says what becomes of a message for an actor that belongs here and is not live.
+    /// Resolves `path`, and calls `absent` if the actor belongs on this node but is not live.
     fn place_or(
         &self,
         path: &ActorPath,
@@ -167,8 +166,8 @@ impl System {
         }
     }
 
-    /// Ends when `path` is known to live elsewhere than on `node`; never without a router that
-    /// tells of moves. That nobody knows where it lives is no reason to give up.
+    /// Completes when `path` is known to have moved away from `node`. An unknown location does not
+    /// count as a move. Never completes if the router does not report moves.
     pub(super) async fn has_left(&self, node: NodeId, path: ActorPath, from: Option<Peer>) {
         let router = self.router();
         let moves = router.as_ref().and_then(|router| router.moves());
@@ -176,7 +175,7 @@ impl System {
             return std::future::pending().await;
         };
         loop {
-            // Listens before it looks, so that nothing is missed in between.
+            // Register before checking, so that a move in between is not missed.
             let mut moved = std::pin::pin!(moves.notified());
             moved.as_mut().enable();
             match router.locate(&path, from.as_ref()) {
@@ -188,7 +187,7 @@ impl System {
         }
     }
 
-    /// The actor at `path` here, made now if its kind is virtual.
+    /// Returns the local actor at `path`, activating it if its kind is virtual.
     pub(crate) fn find_or_activate(&self, path: &ActorPath) -> Result<Arc<dyn Live>, NotDelivered> {
         let live = self.inner.read_directory().find(path);
         match live.filter(|live| !live.is_closed()) {
@@ -212,7 +211,7 @@ impl System {
                 Err(why) => why,
             },
         };
-        // Whatever the activator said: another sender may have activated it at the same time.
+        // Check even if the activator failed: another sender may have activated the actor.
         self.inner.read_directory().find(path).ok_or(refused)
     }
 }

@@ -1,8 +1,8 @@
-//! Death-watch: of actors here, of actors on other nodes, of nodes.
+//! Death watch for local actors, remote actors and nodes.
 //!
-//! An actor elsewhere is watched by asking the `/runtime` actor of its node, which tells ours what
-//! happens to it. The connection itself is watched by the link: when it ends, every watcher of an
-//! actor on that node hears so, with how sure it is.
+//! To watch a remote actor, a node asks the `/runtime` actor of the other node, which then sends
+//! the events back. The link monitors the connection itself. If it is lost, all watchers of actors
+//! on that node are notified, together with how certain it is that the node is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -20,26 +20,26 @@ use crate::delivery::Sender;
 use crate::protocol::Protocol;
 use crate::reply::Reply;
 
-/// Events kept for a watcher that lags; older ones are lost and counted in
-/// [`ActorEvent::Missed`]. An actor in its restart limit gives six; lower would lose some of those,
-/// higher costs memory per watched actor.
+/// Number of events buffered for a lagging watcher. Older ones are dropped and counted in
+/// [`ActorEvent::Missed`]. An actor that exhausts the default restart limit produces six, which
+/// must fit. A higher value costs memory per watched actor.
 pub const WATCH_EVENTS_KEPT: usize = 16;
 
-/// Most paths that this node watches, and most (path, node) pairs that others watch here. A leader
-/// watches every entity of a cluster; lower would leave some unwatched, higher lets hostile peers
-/// fill memory.
+/// Maximum number of paths that this node watches, and of (path, node) pairs that other nodes watch
+/// here. A leader watches every entity of a cluster, so a lower value would leave some unwatched; a
+/// higher one lets hostile peers fill the memory.
 pub const WATCHES_MAX: usize = 1_000_000;
 
-/// Most paths that one other node watches here. Lower would leave entities of a large node
-/// unwatched, higher lets one hostile node take more memory (some 200 bytes each) and the watches
-/// of others.
+/// Maximum number of paths that a single other node watches here. A lower value would leave
+/// entities of a large node unwatched; a higher one lets a hostile node use more memory (about 200
+/// bytes per watch) and crowd out other nodes.
 pub const WATCHES_PER_NODE_MAX: usize = 20_000;
 
-/// How long the other node has to accept a watch. Longer than a reconnect; when it passes, the
-/// watcher is told the node is silent rather than left to believe that it watches.
+/// How long the other node has to accept a watch; longer than a reconnect takes. On timeout the
+/// watcher is told that the node is silent, so that it does not rely on a watch that never began.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The path of the actor that carries watches between nodes.
+/// The path of the actor that relays watches between nodes.
 const RUNTIME_PATH: &str = "/runtime";
 
 impl From<Certainty> for NodeCertainty {
@@ -52,14 +52,14 @@ impl From<Certainty> for NodeCertainty {
     }
 }
 
-/// What happens to one path from now on.
+/// A subscription to the events of the actor at one path.
 #[derive(Debug)]
 pub struct ActorWatch {
     events: broadcast::Receiver<ActorEvent>,
 }
 
 impl ActorWatch {
-    /// The next event; `None` when the system is gone.
+    /// Returns the next event, or `None` if the system has been dropped.
     pub async fn next(&mut self) -> Option<ActorEvent> {
         match self.events.recv().await {
             Ok(event) => Some(event),
@@ -69,20 +69,20 @@ impl ActorWatch {
     }
 }
 
-/// Who watches whom.
+/// The local and remote watchers of each path.
 #[derive(Default)]
 pub(super) struct Watches {
     /// Watchers in this process.
     local: BTreeMap<ActorPath, Watched>,
-    /// Nodes that watch actors here.
+    /// The nodes that watch local actors.
     remote: BTreeMap<ActorPath, BTreeSet<NodeId>>,
-    /// How many paths each of them watches.
+    /// Number of paths that each of these nodes watches.
     n_remote: BTreeMap<NodeId, usize>,
 }
 
 struct Watched {
     events: broadcast::Sender<ActorEvent>,
-    /// The node it was found on, when that is another.
+    /// The node of the watched actor, if it is remote.
     node: Option<NodeId>,
 }
 
@@ -96,7 +96,7 @@ enum WatchRefusal {
 }
 
 impl Watches {
-    /// The channel of a path. Watches that nobody holds any more are swept when the table is full.
+    /// Returns the channel for `path`. If the table is full, first removes unused channels.
     fn channel(&mut self, path: &ActorPath) -> &mut Watched {
         if self.local.len() >= WATCHES_MAX {
             self.local.retain(|_, watched| watched.events.receiver_count() > 0);
@@ -105,7 +105,7 @@ impl Watches {
         self.local.entry(path.clone()).or_insert_with(fresh)
     }
 
-    /// Tells the watchers here; forgets the path when nobody watches it any more.
+    /// Notifies the local watchers, and removes the path if there are none left.
     fn tell(&mut self, path: &ActorPath, event: &ActorEvent) {
         if let Some(watched) = self.local.get(path)
             && watched.events.send(event.clone()).is_err()
@@ -139,7 +139,7 @@ impl Watches {
         }
     }
 
-    /// The nodes that watch a path; none does any more.
+    /// Removes and returns the nodes that watch `path`.
     fn take_remote(&mut self, path: &ActorPath) -> BTreeSet<NodeId> {
         let nodes = self.remote.get(path).cloned().unwrap_or_default();
         nodes.iter().for_each(|node| self.remove_remote(path, *node));
@@ -166,9 +166,9 @@ impl System {
         self.inner.watches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Watches whoever is at `path`, here or where the router says. When nobody is, the first event
-    /// is `Stopped`: a watch activates no actor. It follows the path across restarts of the actor,
-    /// not across moves. That of an actor on another node ends with the actor.
+    /// Watches the actor at `path`, locally or on the node that the router names. A watch never
+    /// activates an actor: if there is none, the first event is `Stopped`. The watch survives
+    /// restarts but does not follow moves. The watch of a remote actor ends when that actor does.
     #[must_use]
     pub fn watch(&self, path: &ActorPath) -> ActorWatch {
         let place = self.place_of_live(path);
@@ -181,7 +181,7 @@ impl System {
             watched.events.subscribe()
         };
         match place {
-            // Looked at again after subscribing: it may have stopped between the two.
+            // Check again after subscribing, because the actor may have stopped in between.
             Ok(Place::Live(_)) if self.is_live(path) => {}
             Ok(Place::Live(_)) => {
                 let reason = "it stopped just now".into();
@@ -213,14 +213,14 @@ impl System {
         });
     }
 
-    /// Another node watches an actor that lives here.
+    /// Registers `node` as a watcher of a local actor.
     fn watch_for(&self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
         let nobody = || Err(NotDelivered::NoSuchActor(path.to_string()).into());
         if !self.is_live(path) {
             return nobody();
         }
         self.watches().add_remote(path, node)?;
-        // Looked at again: it may have stopped between the two.
+        // Check again, because the actor may have stopped in between.
         if self.is_live(path) {
             return Ok(());
         }
@@ -243,15 +243,15 @@ impl System {
             let changed = ActorChanged { path: path.clone(), event: event.clone() };
             let told = self.remote::<ActorChanged>(node, runtime_path()).tell(changed);
             if let Err(why) = told {
-                // It will hear of this node's silence, or ask again when it reconnects.
+                // The watcher will see this node as silent, or ask again after reconnecting.
                 tracing::debug!(%node, path = path.as_str(), %why, "could not tell a watcher");
             }
         }
     }
 
-    /// Attaches the link: messages for other nodes go through it, its peers are watched.
+    /// Attaches the link that carries messages to other nodes, and starts monitoring its peers.
     pub fn attach(&self, link: Arc<dyn Link>) {
-        // Subscribed before it is used, so that no change is missed.
+        // Subscribe before the link is used, so that no event is missed.
         let events = link.events();
         *self.inner.link.write().unwrap_or_else(PoisonError::into_inner) = Some(link.clone());
         let options = SpawnOptions { thread: Thread::Control, ..SpawnOptions::default() };
@@ -298,8 +298,8 @@ impl System {
         let _listeners = self.inner.nodes.send(event);
     }
 
-    /// Says that a run of a node is proven powerless: its watchers hear
-    /// [`NodeCertainty::Fenced`]. Only whoever has the proof calls this.
+    /// Reports that one boot of a node has been fenced. Its watchers receive
+    /// [`NodeCertainty::Fenced`]. The caller must have proof that the node is powered off.
     pub fn node_fenced(&self, node: NodeId, boot: BootId, reason: impl Into<String>) {
         let reason = reason.into();
         tracing::info!(%node, %boot, reason, "a node is fenced");
@@ -307,14 +307,15 @@ impl System {
     }
 }
 
-/// What a listener that lagged must have missed, by comparing what it knew with what is.
+/// Reconstructs the events that a lagging subscriber missed, by comparing `up` with the current
+/// peers, and updates `up`.
 fn missed(up: &mut BTreeMap<NodeId, BootId>, peers: Vec<gantry_link::Peer>) -> Vec<PeerEvent> {
     let now: BTreeMap<NodeId, gantry_link::Peer> =
         peers.into_iter().map(|peer| (peer.node, peer)).collect();
     let mut events = Vec::new();
     for (node, boot) in up.iter() {
         if now.get(node).is_none_or(|peer| peer.boot != *boot) {
-            // A newer boot proves that this one is gone; absence proves nothing.
+            // A new boot id proves that the old boot is gone; a missing peer proves nothing.
             let certainty =
                 if now.contains_key(node) { Certainty::Gone } else { Certainty::Silent };
             let reason = "seen late".to_owned();
@@ -334,7 +335,7 @@ fn runtime_path() -> ActorPath {
     ActorPath::new(RUNTIME_PATH).expect("a constant that keeps the rules of paths")
 }
 
-/// Asks a node to tell the sender what happens to one of its actors.
+/// Asks a node to send the events of one of its actors to the sender.
 #[derive(Debug, Serialize, Deserialize)]
 struct WatchActor {
     path: ActorPath,
@@ -353,7 +354,7 @@ impl Message for WatchActor {
     type Reply = WatchAccepted;
 }
 
-/// Tells a node what happened to an actor that it watches.
+/// Notifies a node of an event of an actor that it watches.
 #[derive(Debug, Serialize, Deserialize)]
 struct ActorChanged {
     path: ActorPath,
@@ -366,8 +367,8 @@ impl Message for ActorChanged {
     type Reply = ();
 }
 
-/// Carries watches between nodes. Owns nothing: the tables are the system's, so that they survive
-/// it. Only the runtime actors of other nodes send to it.
+/// Relays watches between nodes. It has no state: the tables belong to the system, so that they
+/// survive a restart of this actor. Only the runtime actors of other nodes send to it.
 struct RuntimeActor;
 
 impl Actor for RuntimeActor {
@@ -403,7 +404,7 @@ impl Handler<ActorChanged> for RuntimeActor {
         let ActorChanged { path, event } = message;
         let Sender::Peer(peer) = &ctx.delivery().from else { return reply.send(()) };
         let mut watches = ctx.system().watches();
-        // Only the node that the actor was found on speaks for it.
+        // Accept events only from the node on which the actor was found.
         if watches.local.get(&path).is_some_and(|watched| watched.node == Some(peer.node)) {
             watches.tell(&path, &event);
         }

@@ -1,8 +1,8 @@
-//! Every order in which an actor may be sent something, run and be woken, up to a few steps.
+//! Exhaustive tests of short sequences of sends, polls and wake-ups, to find lost wake-ups.
 //!
-//! What is walked is the product's own actor and mailbox. Only the scheduler is the test's: it
-//! polls the actor when it was woken, and never otherwise. Other threads can send something between
-//! two turns; as they and the actor meet under one lock, a message that sends does the same.
+//! The actor core and the mailbox are the real ones. Only the scheduler is fake: it polls the actor
+//! only after a wake-up. Sends from other threads between two turns are modelled by a message that
+//! sends another one, which is equivalent because all sends take the same lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,7 +31,7 @@ impl Actor for Counter {
     }
 }
 
-/// Whether the actor's task is to be polled.
+/// Set when the actor's task has been woken and must be polled.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -44,25 +44,25 @@ impl Wake for Flag {
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Send,
-    /// More than it handles before it lets others run.
+    /// Sends more messages than the actor handles in one poll.
     Flood,
-    /// A message, and at its turn another one.
+    /// Sends a message whose handler sends another one.
     SendTwice,
-    /// A message that makes it wait for something else too.
+    /// Sends a message whose handler calls `spawn_then`.
     SendTask,
-    /// A message after which it takes no other until something has happened.
+    /// Sends a message whose handler calls `hold_then`.
     SendHold,
-    /// The scheduler runs it, if it was woken.
+    /// Polls the actor if it was woken.
     Run,
 }
 
 const ACTS: [Act; 6] =
     [Act::Send, Act::Flood, Act::SendTwice, Act::SendTask, Act::SendHold, Act::Run];
 
-/// As many steps as it takes to flood it, run it, send something and run it again, and one more.
+/// Length of a sequence: enough to flood, run, send and run again, plus one more step.
 const STEPS: u32 = 5;
 
-/// A message that counts itself when it is handled.
+/// Returns a mailbox entry that increments `handled` and then calls `then`.
 fn letter(
     handled: &Arc<AtomicU64>,
     then: impl FnOnce(&mut Context<Counter>) + Send + 'static,
@@ -128,7 +128,7 @@ impl Rig {
         }
     }
 
-    /// Whether it was to run.
+    /// Polls the actor if it was woken, and returns whether it was.
     fn run(&mut self) -> bool {
         let is_woken = self.flag.0.swap(false, Ordering::Relaxed);
         if is_woken {
@@ -167,7 +167,7 @@ fn whatever_is_sent_is_handled_in_whatever_order_it_is_sent_and_woken() {
             acts.iter().for_each(|act| rig.act(*act));
             loop {
                 while rig.run() {}
-                // Tasks that yield wake the actor when the runtime has its turn.
+                // A task that yielded wakes the actor only when the tokio scheduler gets to run.
                 tokio::task::yield_now().await;
                 if !rig.flag.0.load(Ordering::Relaxed) {
                     break;
