@@ -75,28 +75,28 @@ async fn actix_round(plain: &actix::Addr<PlainSum>) -> [f64; 2] {
         for n in 0..TELLS {
             plain.do_send(PlainAdd(n));
         }
-        plain.send(PlainAdd(0)).await.expect("it lives");
+        plain.send(PlainAdd(0)).await.expect("the actor is running");
     });
     let ask = async {
         for n in 0..ASKS {
-            plain.send(PlainAdd(n)).await.expect("it lives");
+            plain.send(PlainAdd(n)).await.expect("the actor is running");
         }
     };
     [tell.await, timed(ASKS, ask).await]
 }
 
 async fn our_round(ours: &LocalRef<Sum>) -> [f64; 2] {
-    let to = ours.to::<Add>();
-    let patience = Duration::from_secs(10);
+    let recipient = ours.to::<Add>();
+    let timeout = Duration::from_secs(10);
     let tell = timed(TELLS, async {
         for n in 0..TELLS {
-            to.tell(Add(n)).expect("room");
+            recipient.tell(Add(n)).expect("the mailbox is unbounded");
         }
-        to.ask(Add(0), patience).await.expect("it lives");
+        recipient.ask(Add(0), timeout).await.expect("the actor is running");
     });
     let ask = async {
         for n in 0..ASKS {
-            to.ask(Add(n), patience).await.expect("it lives");
+            recipient.ask(Add(n), timeout).await.expect("the actor is running");
         }
     };
     [tell.await, timed(ASKS, ask).await]
@@ -117,8 +117,8 @@ async fn compare(system: System) -> String {
     for _ in 0..ROUNDS {
         let [tell, ask] = actix_round(&plain).await;
         let [our_tell, our_ask] = our_round(&ours).await;
-        for (all, one) in rounds.iter_mut().zip([tell, our_tell, ask, our_ask]) {
-            all.push(one);
+        for (samples, sample) in rounds.iter_mut().zip([tell, our_tell, ask, our_ask]) {
+            samples.push(sample);
         }
     }
     let [tell, our_tell, ask, our_ask] = rounds.map(median);
@@ -134,18 +134,18 @@ async fn compare(system: System) -> String {
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let local = tokio::task::LocalSet::new();
-    let compared = local.block_on(&runtime.expect("an event loop"), async {
+    let report = local.block_on(&runtime.expect("an event loop"), async {
         let id = Uuid::from_u128(1);
         let config = SystemConfig { node: NodeId(id), boot: BootId(id) };
         // A simulated node runs on the caller's thread. Its clock is not paused here.
         let system = System::new(Platform::simulated(1), config);
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         // Run both actors and their client as tasks of that node, so that all wake-ups cost the
         // same. A root future would poll the event queue on every wake-up.
         system.clone().spawn_task(async move {
-            tokio::task::spawn_local(async move { tell.send(compare(system).await) });
+            tokio::task::spawn_local(async move { sender.send(compare(system).await) });
         });
-        told.await
+        receiver.await
     });
-    println!("{}", compared.expect("it compares"));
+    println!("{}", report.expect("the benchmark finishes"));
 }

@@ -31,20 +31,21 @@ impl Handler<Greet> for Greeter {
     }
 }
 
-#[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it shows, and starts itself")]
+#[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "prints and spawns itself")]
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args = env::args().skip(1).collect::<Vec<_>>();
-    let patience = Duration::from_secs(20);
+    let timeout = Duration::from_secs(20);
     let scratch = env::temp_dir().join(format!("gantry-two-processes-{}", process::id()));
     let dir = args.first().map_or(scratch, Into::into);
     let (this, other) = if args.is_empty() { (1, 2) } else { (2, 1) };
     let node = QuickNode::start(&dir, this)?;
     node.system.spawn(ActorPath::new("/greeter")?, SpawnOptions::default(), || Greeter)?;
-    let there = node.system.remote::<Greet>(QuickNode::node_id(other), ActorPath::new("/greeter")?);
+    let remote_greeter =
+        node.system.remote::<Greet>(QuickNode::node_id(other), ActorPath::new("/greeter")?);
     if let Some(addr) = args.get(1) {
         node.know(other, addr.parse()?);
-        println!("2 hears: {}", there.ask(Greet("two".into()), patience).await?);
+        println!("2 hears: {}", remote_greeter.ask(Greet("two".into()), timeout).await?);
         std::future::pending::<()>().await;
     }
     let mut nodes = node.system.watch_nodes();
@@ -53,7 +54,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let mut child = command.arg(&dir).arg(node.addr.to_string()).spawn()?;
         while !matches!(nodes.recv().await?, gantry_link::PeerEvent::Up(_)) {}
         for name in [name, "", "after the panic"] {
-            println!("1 hears: {:?}", there.ask(Greet(name.into()), patience).await);
+            println!("1 hears: {:?}", remote_greeter.ask(Greet(name.into()), timeout).await);
         }
         child.kill()?;
         println!("process {} killed: {}", child.id(), child.wait()?);

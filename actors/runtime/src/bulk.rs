@@ -77,10 +77,10 @@ impl Bulk {
     pub fn accept<K: BulkKind>(
         &self,
         check: impl Fn(&Peer, &K::Header) -> Result<(), BulkRefusal> + Send + Sync + 'static,
-        take: impl Fn(&Peer, K::Header, BulkStream) + Send + Sync + 'static,
+        on_accept: impl Fn(&Peer, K::Header, BulkStream) + Send + Sync + 'static,
     ) -> Result<(), BulkError> {
         let link = self.link("this one")?;
-        let acceptor = Typed::<K, _, _> { check, take, kind: PhantomData };
+        let acceptor = Typed::<K, _, _> { check, take: on_accept, kind: PhantomData };
         link.accept_bulk(K::KIND, Arc::new(acceptor));
         Ok(())
     }
@@ -127,8 +127,8 @@ where
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream) {
         match decoded::<K>(&header) {
             Ok(header) => (self.take)(from, header, stream),
-            Err(why) => {
-                tracing::warn!(peer = %from.node, kind = K::KIND, %why, "bulk transfer aborted");
+            Err(error) => {
+                tracing::warn!(peer = %from.node, kind = K::KIND, %error, "bulk transfer aborted");
             }
         }
     }

@@ -118,8 +118,8 @@ impl<A: Actor> Context<A> {
     where
         T: FnOnce(&mut A, &mut Self) + 'static,
     {
-        let until = instant_after(Instant::now(), wait);
-        let sleep = tokio::time::sleep_until(until);
+        let deadline = instant_after(Instant::now(), wait);
+        let sleep = tokio::time::sleep_until(deadline);
         let step = self.step(NameId::TIMER, sleep, move |actor, (), ctx| then(actor, ctx));
         let (step, abort) = abortable(step);
         self.add(Box::pin(step.map(Result::ok)));
@@ -140,8 +140,8 @@ impl<A: Actor> Context<A> {
     {
         let path = self.path().clone();
         let platform = self.system.platform().clone();
-        let until = self.deadline;
-        async move { platform.blocking(class, name, path.as_str(), until, work).await }
+        let deadline = self.deadline;
+        async move { platform.blocking(class, name, path.as_str(), deadline, work).await }
     }
 
     /// Stops this actor after the current turn. Queued asks fail with `NotStarted`.
@@ -162,8 +162,8 @@ impl<A: Actor> Context<A> {
         let terms = self.terms();
         // An async block would store the future twice, captured and awaited, and each enclosing
         // block would double that again.
-        future.map(move |out| {
-            let run: Continuation<A> = Box::new(move |actor, ctx| then(actor, out, ctx));
+        future.map(move |output| {
+            let run: Continuation<A> = Box::new(move |actor, ctx| then(actor, output, ctx));
             Step { name, terms, run }
         })
     }
@@ -178,9 +178,9 @@ impl<A: Actor> Context<A> {
     }
 
     /// Makes the headers of a message or continuation the current delivery.
-    pub(crate) fn enter(&mut self, terms: Terms, now: Instant) {
-        self.deadline = terms.deadline.unwrap_or(now + TELL_DEADLINE);
-        match terms.extra {
+    pub(crate) fn enter(&mut self, headers: Terms, now: Instant) {
+        self.deadline = headers.deadline.unwrap_or(now + TELL_DEADLINE);
+        match headers.extra {
             Some(delivery) => {
                 self.delivery = OnceCell::from(delivery);
                 self.is_plain = false;

@@ -69,9 +69,9 @@ impl Delivery {
     /// identifies only this message.
     #[must_use]
     pub fn onward(&self, timeout: Duration) -> AskOptions {
-        let left = self.deadline.saturating_duration_since(Instant::now());
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
         AskOptions {
-            timeout: timeout.min(left),
+            timeout: timeout.min(remaining),
             trace: self.trace,
             fence: self.fence,
             ..AskOptions::default()
@@ -165,8 +165,8 @@ impl From<Instant> for Deadline {
 }
 
 impl From<Duration> for Deadline {
-    fn from(left: Duration) -> Self {
-        Self(instant_after(Instant::now(), left))
+    fn from(timeout: Duration) -> Self {
+        Self(instant_after(Instant::now(), timeout))
     }
 }
 

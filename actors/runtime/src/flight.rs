@@ -133,17 +133,17 @@ impl Flight {
     /// Updates `slowest`, which is sorted and has one entry per name. For an actor with fewer than
     /// [`SLOWEST_KEPT`] message types this runs after every measured turn, mostly without effect.
     fn note_slow(&self, name: NameId, took_ns: u64) {
-        let mut kept = [0; SLOWEST_KEPT];
-        for (kept, word) in kept.iter_mut().zip(&self.slowest) {
-            *kept = word.load(Ordering::Relaxed);
+        let mut entries = [0; SLOWEST_KEPT];
+        for (entry, word) in entries.iter_mut().zip(&self.slowest) {
+            *entry = word.load(Ordering::Relaxed);
         }
-        match kept.iter_mut().find(|w| **w != 0 && **w >> NAME_SHIFT == name.bits()) {
+        match entries.iter_mut().find(|word| **word != 0 && **word >> NAME_SHIFT == name.bits()) {
             Some(word) if *word & TIME_MASK >= took_ns => return,
             Some(word) => *word = pack(name, took_ns),
-            None => kept[SLOWEST_KEPT - 1] = pack(name, took_ns),
+            None => entries[SLOWEST_KEPT - 1] = pack(name, took_ns),
         }
-        kept.sort_by_key(|word| std::cmp::Reverse(word & TIME_MASK));
-        for (word, value) in self.slowest.iter().zip(kept) {
+        entries.sort_by_key(|word| std::cmp::Reverse(word & TIME_MASK));
+        for (word, value) in self.slowest.iter().zip(entries) {
             word.store(value, Ordering::Relaxed);
         }
     }
@@ -153,11 +153,11 @@ impl Flight {
     }
 
     /// Records a report of the watchdog. `is_new` is false if the same turn was reported before.
-    pub(crate) fn note_stall(&self, stall: Stall, is_another: bool) {
+    pub(crate) fn note_stall(&self, stall: Stall, is_new: bool) {
         let first = || Box::new(Mutex::new(Stalls { count: 0, last: stall }));
         let stalls = self.stalls.get_or_init(first);
         let mut stalls = stalls.lock().unwrap_or_else(PoisonError::into_inner);
-        stalls.count += u32::from(is_another);
+        stalls.count += u32::from(is_new);
         stalls.last = stall;
     }
 
@@ -217,7 +217,11 @@ impl Flight {
         } else {
             first + written + 1
         };
-        records.into_iter().filter(|(number, _)| *number >= lost_before).map(|(_, r)| r).collect()
+        records
+            .into_iter()
+            .filter(|(number, _)| *number >= lost_before)
+            .map(|(_, record)| record)
+            .collect()
     }
 }
 
@@ -238,7 +242,7 @@ mod tests {
         let records = flight.records();
         assert_eq!(records.len(), FLIGHT_RECORDS);
         assert_eq!(records[0].at, Duration::from_micros(4));
-        assert_eq!(records.last().map(|r| r.took), Some(Duration::from_nanos(35)));
+        assert_eq!(records.last().map(|record| record.took), Some(Duration::from_nanos(35)));
         assert_eq!(flight.handled(), 35);
     }
 
@@ -251,28 +255,31 @@ mod tests {
             flight.begin(intern(name), flight.at_us(epoch));
             flight.end(intern(name), took_ns);
         }
-        let shown: Vec<_> =
-            flight.slowest().into_iter().map(|(n, d)| (n, d.as_nanos() as u64)).collect();
-        assert_eq!(shown, [("slow-b", 90), ("slow-a", 70), ("slow-c", 5)]);
+        let slowest: Vec<_> = flight
+            .slowest()
+            .into_iter()
+            .map(|(name, took)| (name, took.as_nanos() as u64))
+            .collect();
+        assert_eq!(slowest, [("slow-b", 90), ("slow-a", 70), ("slow-c", 5)]);
     }
 
     #[test]
-    fn one_long_turn_is_one_stall_however_often_it_is_named() {
+    fn repeated_reports_of_one_turn_count_as_one_stall() {
         let epoch = Instant::now();
         let flight = Flight::new(epoch);
         assert_eq!(flight.stalls(), (0, None));
-        let at = |took| Stall {
+        let stall = |took| Stall {
             during: "slow-a",
             since: epoch,
             took: Duration::from_millis(took),
             is_over: false,
         };
-        flight.note_stall(at(500), true);
-        flight.note_stall(at(1000), false);
-        let over = Stall { is_over: true, ..at(1200) };
+        flight.note_stall(stall(500), true);
+        flight.note_stall(stall(1000), false);
+        let over = Stall { is_over: true, ..stall(1200) };
         flight.note_stall(over, false);
         assert_eq!(flight.stalls(), (1, Some(over)));
-        flight.note_stall(at(500), true);
-        assert_eq!(flight.stalls(), (2, Some(at(500))));
+        flight.note_stall(stall(500), true);
+        assert_eq!(flight.stalls(), (2, Some(stall(500))));
     }
 }

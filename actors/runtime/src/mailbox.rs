@@ -73,7 +73,7 @@ impl Refusal {
         match self {
             Self::Full => NotDelivered::MailboxFull(path.to_string()),
             Self::TooLarge { bytes, bytes_max } => NotDelivered::TooLarge { bytes, bytes_max },
-            Self::Stopped(why) => NotDelivered::Stopped(format!("{path}: {why}")),
+            Self::Stopped(reason) => NotDelivered::Stopped(format!("{path}: {reason}")),
             Self::OtherIncarnation { here } => {
                 NotDelivered::Moved(format!("{path} is incarnation {} here", here.0))
             }
@@ -238,8 +238,8 @@ impl<A: Actor> Mailbox<A> {
         let name = letter.name();
         let has_deadline = letter.has_deadline();
         let mut queue = self.lock();
-        if let Some(why) = &queue.closed {
-            return Err((Refusal::Stopped(why.clone()), letter));
+        if let Some(reason) = &queue.closed {
+            return Err((Refusal::Stopped(reason.clone()), letter));
         }
         let messages = queue.admitted - self.facts.started.load(Ordering::Acquire);
         let bytes = queue.admitted_bytes - self.facts.started_bytes.load(Ordering::Acquire);
@@ -265,9 +265,9 @@ impl<A: Actor> Mailbox<A> {
     /// batch, so an actor that waits only for messages can sleep afterwards without checking again.
     pub(crate) fn take_and_park(&self, batch: &mut Batch<A>, waker: &Waker) -> (Fetched, bool) {
         let mut queue = self.lock();
-        let has_letters = queue.take(batch);
+        let has_entries = queue.take(batch);
         let is_parked = queue.park(Asleep::ForMessages, waker);
-        let fetched = match (has_letters, is_parked) {
+        let fetched = match (has_entries, is_parked) {
             (true, _) => Fetched::Letters,
             (false, true) => Fetched::Asleep,
             (false, false) => Fetched::Orders,
@@ -285,24 +285,24 @@ impl<A: Actor> Mailbox<A> {
     }
 
     /// Registers `waker` for the given events. Returns `false` if one of them is already pending.
-    pub(crate) fn park(&self, asleep: Asleep, waker: &Waker) -> bool {
-        self.lock().park(asleep, waker)
+    pub(crate) fn park(&self, wait_state: Asleep, waker: &Waker) -> bool {
+        self.lock().park(wait_state, waker)
     }
 
     /// Closes the mailbox if it is empty, so that passivation never loses an accepted message.
-    pub(crate) fn close_if_empty(&self, why: &str) -> bool {
+    pub(crate) fn close_if_empty(&self, reason: &str) -> bool {
         let mut queue = self.lock();
         let idle = queue.letters.is_empty() && queue.orders.is_none();
         if idle {
-            queue.closed = Some(why.into());
+            queue.closed = Some(reason.into());
         }
         idle
     }
 
     /// Closes the mailbox and returns the queued entries.
-    pub(crate) fn close(&self, why: &str) -> Batch<A> {
+    pub(crate) fn close(&self, reason: &str) -> Batch<A> {
         let mut queue = self.lock();
-        queue.closed.get_or_insert_with(|| why.into());
+        queue.closed.get_or_insert_with(|| reason.into());
         queue.waker = None;
         queue.asleep = Asleep::No;
         std::mem::replace(&mut queue.letters, Segments::new())
@@ -369,15 +369,15 @@ impl<A: Actor> Queue<A> {
         !batch.is_empty()
     }
 
-    fn park(&mut self, asleep: Asleep, waker: &Waker) -> bool {
-        if self.orders.is_some() || asleep == Asleep::ForMessages && !self.letters.is_empty() {
+    fn park(&mut self, wait_state: Asleep, waker: &Waker) -> bool {
+        if self.orders.is_some() || wait_state == Asleep::ForMessages && !self.letters.is_empty() {
             return false;
         }
         match &mut self.waker {
-            Some(known) => known.clone_from(waker),
+            Some(registered) => registered.clone_from(waker),
             none => *none = Some(waker.clone()),
         }
-        self.asleep = asleep;
+        self.asleep = wait_state;
         if self.letters.is_empty() {
             self.letters.shrink_to(SLOTS_KEPT);
         }

@@ -65,16 +65,16 @@ static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), numbers: BTre
 /// Returns the id of `name`, which stays the same for the lifetime of the process.
 pub(crate) fn intern(name: &'static str) -> NameId {
     let mut table = TABLE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(number) = table.numbers.get(name) {
-        return *number;
+    if let Some(id) = table.numbers.get(name) {
+        return *id;
     }
     if table.names.len() == NAMES_MAX {
         return NameId::OTHER;
     }
-    let number = NameId((FIXED.len() + table.names.len()) as u16);
+    let id = NameId((FIXED.len() + table.names.len()) as u16);
     table.names.push(name);
-    table.numbers.insert(name, number);
-    number
+    table.numbers.insert(name, id);
+    id
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_keeps_its_number_and_its_text() {
+    fn interning_is_stable_and_reversible() {
         let first = intern("names-test-a");
         let second = intern("names-test-b");
         assert_ne!(first, second);

@@ -76,8 +76,8 @@ impl<A: Actor> Protocol<A> {
             ask: ask_encoded::<A, M>,
             port: port_of::<A, M>,
         };
-        let former = self.entries.insert(M::WIRE_NAME, entry);
-        assert!(former.is_none(), "{} accepts {} twice", A::KIND, M::WIRE_NAME);
+        let previous = self.entries.insert(M::WIRE_NAME, entry);
+        assert!(previous.is_none(), "{} accepts {} twice", A::KIND, M::WIRE_NAME);
         self
     }
 
@@ -95,10 +95,10 @@ impl<A: Actor> Protocol<A> {
         mailbox: &Mailbox<A>,
         message: &str,
         body: &[u8],
-        terms: Terms,
+        headers: Terms,
     ) -> Result<(), Undelivered> {
         let entry = mailbox.entry(message)?;
-        (entry.tell)(mailbox, body, terms, entry.name)
+        (entry.tell)(mailbox, body, headers, entry.name)
     }
 
     /// Delivers an encoded ask.
@@ -106,11 +106,11 @@ impl<A: Actor> Protocol<A> {
         mailbox: &Mailbox<A>,
         message: &str,
         body: &[u8],
-        terms: Terms,
+        headers: Terms,
         asker: &mut Asker,
     ) -> Result<(), Undelivered> {
         let entry = mailbox.entry(message)?;
-        (entry.ask)(mailbox, body, terms, entry.name, asker)
+        (entry.ask)(mailbox, body, headers, entry.name, asker)
     }
 
     /// Returns a type-erased `Arc<dyn Port<M>>` for the message type with the wire name `message`.
@@ -152,8 +152,8 @@ fn tell_encoded<A: Handler<M>, M: Message>(
     name: NameId,
 ) -> Result<(), Undelivered> {
     let message: M = mailbox.decoded(body)?;
-    let letter = Box::new(MessageLetter { message, reply: Reply::sink(), terms, name });
-    mailbox.push(letter).map_err(|(why, _)| Undelivered::Refused(why))
+    let entry = Box::new(MessageLetter { message, reply: Reply::sink(), terms, name });
+    mailbox.push(entry).map_err(|(error, _)| Undelivered::Refused(error))
 }
 
 fn ask_encoded<A: Handler<M>, M: Message>(
@@ -167,9 +167,9 @@ fn ask_encoded<A: Handler<M>, M: Message>(
     let Some(answer) = asker.answer.take() else { return Ok(()) };
     let gate = asker.gate.clone();
     let reply = Reply::remote(RemoteWay { answer, encode: M::reply_to_wire, gate });
-    let letter = Box::new(MessageLetter { message, reply, terms, name });
-    mailbox.push(letter).map_err(|(why, letter)| {
-        asker.answer = letter.reply.into_answer();
-        Undelivered::Refused(why)
+    let entry = Box::new(MessageLetter { message, reply, terms, name });
+    mailbox.push(entry).map_err(|(error, entry)| {
+        asker.answer = entry.reply.into_answer();
+        Undelivered::Refused(error)
     })
 }

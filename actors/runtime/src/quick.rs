@@ -62,8 +62,8 @@ impl QuickNode {
         let boot = BootId(platform.random_uuid());
         let system = System::new(platform.clone(), SystemConfig { node, boot });
         let now_unix_s = platform.clock().wall().as_secs();
-        let failed = |source| QuickError::Identity { dir: dir.to_owned(), source };
-        let (identity, keys) = identity(dir, n, now_unix_s).map_err(failed)?;
+        let identity_error = |source| QuickError::Identity { dir: dir.to_owned(), source };
+        let (identity, keys) = identity(dir, n, now_unix_s).map_err(identity_error)?;
         let link = QuicLink::start(QuicConfig {
             bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             identity,
@@ -99,17 +99,17 @@ fn identity(
     n: u64,
     now_unix_s: u64,
 ) -> Result<(LinkIdentity, gantry_link::identity::EndpointKeys), IdentityError> {
-    let cluster = IdentityDir::open(dir)?;
-    let authority = match cluster.load_authority(CLUSTER)? {
-        Some(authority) => authority,
+    let cluster_dir = IdentityDir::open(dir)?;
+    let ca = match cluster_dir.load_authority(CLUSTER)? {
+        Some(ca) => ca,
         None => {
-            let authority = CertificateAuthority::create(CLUSTER, now_unix_s)?;
-            cluster.save_authority(&authority)?;
-            authority
+            let ca = CertificateAuthority::create(CLUSTER, now_unix_s)?;
+            cluster_dir.save_authority(&ca)?;
+            ca
         }
     };
-    let own = IdentityDir::open(dir.join(format!("node-{n}")))?;
+    let node_dir = IdentityDir::open(dir.join(format!("node-{n}")))?;
     let id = QuickNode::node_id(n).0;
-    let credentials = authority.issue_new(Role::Candidate, id, now_unix_s)?;
-    Ok((LinkIdentity::certified(credentials), own.endpoint_keys()?))
+    let credentials = ca.issue_new(Role::Candidate, id, now_unix_s)?;
+    Ok((LinkIdentity::certified(credentials), node_dir.endpoint_keys()?))
 }

@@ -19,7 +19,7 @@ use crate::system::{Place, System};
 /// A mailbox that accepts messages of type `M`, with the actor's type erased.
 pub(crate) trait Port<M: Message>: Send + Sync {
     /// Queues the entry, or returns it with the reason for the rejection.
-    fn post(&self, letter: Box<MessageLetter<M>>) -> Result<(), Returned<M>>;
+    fn post(&self, entry: Box<MessageLetter<M>>) -> Result<(), Returned<M>>;
 
     /// Returns the metadata of the receiving actor.
     fn facts(&self) -> &Facts;
@@ -29,8 +29,8 @@ pub(crate) trait Port<M: Message>: Send + Sync {
 pub(crate) type Returned<M> = (Refusal, Box<MessageLetter<M>>);
 
 impl<A: Handler<M>, M: Message> Port<M> for Mailbox<A> {
-    fn post(&self, letter: Box<MessageLetter<M>>) -> Result<(), Returned<M>> {
-        self.push(letter)
+    fn post(&self, entry: Box<MessageLetter<M>>) -> Result<(), Returned<M>> {
+        self.push(entry)
     }
 
     fn facts(&self) -> &Facts {
@@ -76,8 +76,8 @@ impl<A: Actor> LocalRef<A> {
     where
         F: FnOnce(&mut A, &mut Context<A>) + Send + 'static,
     {
-        let letter = Box::new(ClosureLetter(closure));
-        self.mailbox.push(letter).map_err(|(why, _)| why.outcome(self.path()))
+        let entry = Box::new(ClosureLetter(closure));
+        self.mailbox.push(entry).map_err(|(error, _)| error.outcome(self.path()))
     }
 
     /// Returns a ref for messages of type `M`. It is bound to this actor and does not follow the
@@ -179,8 +179,8 @@ impl<M: Message> ActorRef<M> {
     /// The message has then had no effect.
     pub fn tell(&self, message: M) -> Result<(), NotDelivered> {
         if let Target::Pinned(port) = &self.target {
-            let letter = self.letter(message, Reply::sink(), Terms::PLAIN);
-            return port.post(letter).map_err(|(why, _)| why.outcome(&port.facts().path));
+            let entry = self.letter(message, Reply::sink(), Terms::PLAIN);
+            return port.post(entry).map_err(|(error, _)| error.outcome(&port.facts().path));
         }
         self.tell_with(message, &AskOptions::within(TELL_DEADLINE))
     }
@@ -196,8 +196,8 @@ impl<M: Message> ActorRef<M> {
             return target.system.linked()?.tell(target.node, envelope);
         }
         let deadline = self.deadline(options.timeout);
-        let letter = self.letter(message, Reply::sink(), Terms::local(options, deadline));
-        match self.send(letter, options)? {
+        let entry = self.letter(message, Reply::sink(), Terms::local(options, deadline));
+        match self.send(entry, options)? {
             Sent::Here => Ok(()),
             Sent::Away { node, system, message } => {
                 let envelope = envelope(self.path(), &message, options)?;
@@ -219,25 +219,25 @@ impl<M: Message> ActorRef<M> {
         }
         let deadline = self.deadline(options.timeout);
         let slot = Slot::new();
-        let terms = Terms::local(&options, deadline);
-        let letter = self.letter(message, Reply::to(slot.clone()), terms);
-        match self.send(letter, &options) {
+        let headers = Terms::local(&options, deadline);
+        let entry = self.letter(message, Reply::to(slot.clone()), headers);
+        match self.send(entry, &options) {
             Ok(Sent::Here) => Ask::local(slot, deadline),
             Ok(Sent::Away { node, system, message }) => {
                 ask_away(&system, node, self.path(), &message, &options).unwrap_or_else(Ask::failed)
             }
-            Err(why) => Ask::failed(why),
+            Err(error) => Ask::failed(error),
         }
     }
 
     /// Returns the deadline for a timeout that starts now.
     fn deadline(&self, timeout: Duration) -> Instant {
-        let pace = match &self.target {
+        let clock = match &self.target {
             Target::Pinned(port) => port.facts().pace,
             Target::Path(target) => target.system.platform().pace(),
             Target::Node(target) => target.system.platform().pace(),
         };
-        instant_after(pace.start_of_wait(timeout), timeout)
+        instant_after(clock.start_of_wait(timeout), timeout)
     }
 
     /// Returns the target if the ref names another node, in which case no mailbox entry is needed.
@@ -255,17 +255,17 @@ impl<M: Message> ActorRef<M> {
     /// Queues the entry locally, or returns the message with the node that it must be sent to.
     fn send(
         &self,
-        letter: Box<MessageLetter<M>>,
+        entry: Box<MessageLetter<M>>,
         options: &AskOptions,
     ) -> Result<Sent<M>, NotDelivered> {
         match &self.target {
             Target::Pinned(port) => {
-                post(port, letter, options).map_err(|(why, _)| why.outcome(self.path()))?;
+                post(port, entry, options).map_err(|(error, _)| error.outcome(self.path()))?;
                 Ok(Sent::Here)
             }
-            Target::Path(target) => target.send(letter, options),
+            Target::Path(target) => target.send(entry, options),
             // This is the local node, because callers have already checked `elsewhere`.
-            Target::Node(target) => PathTarget::here(&target.system, &target.path, letter, options),
+            Target::Node(target) => PathTarget::here(&target.system, &target.path, entry, options),
         }
     }
 }
@@ -276,31 +276,31 @@ enum Sent<M> {
 }
 
 impl<M: Message> Sent<M> {
-    fn away(node: NodeId, system: &System, letter: MessageLetter<M>) -> Self {
-        Self::Away { node, system: system.clone(), message: letter.message }
+    fn away(node: NodeId, system: &System, entry: MessageLetter<M>) -> Self {
+        Self::Away { node, system: system.clone(), message: entry.message }
     }
 }
 
 impl<M: Message> PathTarget<M> {
     fn send(
         &self,
-        mut letter: Box<MessageLetter<M>>,
+        mut entry: Box<MessageLetter<M>>,
         options: &AskOptions,
     ) -> Result<Sent<M>, NotDelivered> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(port) = known {
-            match post(&port, letter, options) {
+        let cached = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(port) = cached {
+            match post(&port, entry, options) {
                 Ok(()) => return Ok(Sent::Here),
-                Err((Refusal::Stopped(_), back)) => letter = back,
-                Err((why, _)) => return Err(why.outcome(&self.path)),
+                Err((Refusal::Stopped(_), rejected)) => entry = rejected,
+                Err((error, _)) => return Err(error.outcome(&self.path)),
             }
         }
         match route(&self.system, &self.path)? {
-            Route::Node(node) => Ok(Sent::away(node, &self.system, *letter)),
+            Route::Node(node) => Ok(Sent::away(node, &self.system, *entry)),
             Route::Local(port) => {
-                let posted = post(&port, letter, options);
+                let posted = post(&port, entry, options);
                 *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(port);
-                posted.map_err(|(why, _)| why.outcome(&self.path))?;
+                posted.map_err(|(error, _)| error.outcome(&self.path))?;
                 Ok(Sent::Here)
             }
         }
@@ -310,19 +310,19 @@ impl<M: Message> PathTarget<M> {
     fn here(
         system: &System,
         path: &ActorPath,
-        letter: Box<MessageLetter<M>>,
+        entry: Box<MessageLetter<M>>,
         options: &AskOptions,
     ) -> Result<Sent<M>, NotDelivered> {
-        let live = system.find_or_activate(path)?;
-        let port = typed(live.port(M::WIRE_NAME), path)?;
-        post(&port, letter, options).map_err(|(why, _)| why.outcome(path))?;
+        let actor = system.find_or_activate(path)?;
+        let port = typed(actor.port(M::WIRE_NAME), path)?;
+        post(&port, entry, options).map_err(|(error, _)| error.outcome(path))?;
         Ok(Sent::Here)
     }
 }
 
 fn route<M: Message>(system: &System, path: &ActorPath) -> Result<Route<M>, NotDelivered> {
     match system.place(path, None)? {
-        Place::Live(live) => Ok(Route::Local(typed(live.port(M::WIRE_NAME), path)?)),
+        Place::Live(actor) => Ok(Route::Local(typed(actor.port(M::WIRE_NAME), path)?)),
         Place::Node(node) => Ok(Route::Node(node)),
     }
 }
@@ -344,13 +344,13 @@ fn typed<M: Message>(
 
 fn post<M: Message>(
     port: &Arc<dyn Port<M>>,
-    letter: Box<MessageLetter<M>>,
+    entry: Box<MessageLetter<M>>,
     options: &AskOptions,
 ) -> Result<(), Returned<M>> {
-    if let Some(why) = port.facts().other_incarnation(options.incarnation) {
-        return Err((why, letter));
+    if let Some(error) = port.facts().other_incarnation(options.incarnation) {
+        return Err((error, entry));
     }
-    port.post(letter)
+    port.post(entry)
 }
 
 fn ask_away<M: Message>(
@@ -364,8 +364,8 @@ fn ask_away<M: Message>(
     let answer = system.linked()?.ask(node, envelope);
     Ok(Ask::remote(answer, |body| {
         M::reply_from_wire(body).map_err(|error| {
-            let why = ErrorChain(&error).to_string();
-            AskError::Unknown(format!("its answer was not understood: {why}"))
+            let reason = ErrorChain(&error).to_string();
+            AskError::Unknown(format!("its answer was not understood: {reason}"))
         })
     }))
 }

@@ -95,8 +95,8 @@ impl<R> RemoteWay<R> {
         let encoded = result.and_then(|value| {
             encode(&value).map_err(|error| {
                 // The message may have taken effect; only its reply cannot be encoded.
-                let why = ErrorChain(&error).to_string();
-                AskError::Unknown(format!("its answer cannot be sent: {why}"))
+                let reason = ErrorChain(&error).to_string();
+                AskError::Unknown(format!("its answer cannot be sent: {reason}"))
             })
         });
         answer.send(encoded);
@@ -113,14 +113,14 @@ impl<R: Send + 'static> Reply<R> {
         Self { way: Way::Local(slot) }
     }
 
-    pub(crate) fn remote(way: RemoteWay<R>) -> Self {
-        Self { way: Way::Remote(Box::new(way)) }
+    pub(crate) fn remote(target: RemoteWay<R>) -> Self {
+        Self { way: Way::Remote(Box::new(target)) }
     }
 
     /// Returns the link's reply channel after a mailbox has rejected the message.
     pub(crate) fn into_answer(mut self) -> Option<Answer> {
         match self.take() {
-            Way::Remote(way) => Some(way.answer),
+            Way::Remote(target) => Some(target.answer),
             Way::Local(_) | Way::Sink => None,
         }
     }
@@ -137,7 +137,7 @@ impl<R: Send + 'static> Reply<R> {
                 slot.stage.store(ENDED, Ordering::Release);
                 slot.resolve(Ok(value));
             }
-            Way::Remote(way) => way.send(Ok(value)),
+            Way::Remote(target) => target.send(Ok(value)),
         }
     }
 
@@ -147,56 +147,58 @@ impl<R: Send + 'static> Reply<R> {
         match &self.way {
             Way::Sink => false,
             Way::Local(slot) => slot.asker_waits.load(Ordering::Acquire),
-            Way::Remote(way) => way.answer.is_wanted(),
+            Way::Remote(target) => target.answer.is_wanted(),
         }
     }
 
     /// Marks the message as started. Returns `false` if it has expired, and tells the asker so.
     pub(crate) fn begin(&mut self, now: Instant, deadline: Option<Instant>) -> bool {
-        let late = deadline.is_some_and(|deadline| now >= deadline);
-        let begun = !late
+        let is_expired = deadline.is_some_and(|deadline| now >= deadline);
+        let has_started = !is_expired
             && match &self.way {
                 Way::Sink => return true,
                 Way::Local(slot) => slot.advance(QUEUED, STARTED),
-                Way::Remote(way) => way.answer.begin(),
+                Way::Remote(target) => target.answer.begin(),
             };
-        if !begun {
+        if !has_started {
             self.refuse("its deadline passed in the queue");
         }
-        begun
+        has_started
     }
 
     /// Fails the ask with `NotStarted`.
-    fn refuse(&mut self, why: &str) {
-        let refusal = || Err(AskError::NotStarted(why.to_owned()));
+    fn refuse(&mut self, reason: &str) {
+        let not_started = || Err(AskError::NotStarted(reason.to_owned()));
         match self.take() {
             Way::Sink => {}
-            Way::Local(slot) if slot.advance(QUEUED, ENDED) => slot.resolve(refusal()),
+            Way::Local(slot) if slot.advance(QUEUED, ENDED) => slot.resolve(not_started()),
             // The asker has already timed out with the same outcome.
             Way::Local(_) => {}
-            Way::Remote(way) => way.send(refusal()),
+            Way::Remote(target) => target.send(not_started()),
         }
     }
 }
 
 impl<R: Send + 'static> Drop for Reply<R> {
     fn drop(&mut self) {
-        let way = self.take();
-        let has_started = match &way {
+        let target = self.take();
+        let has_started = match &target {
             Way::Sink => return,
             Way::Local(slot) => slot.stage.load(Ordering::Acquire) != QUEUED,
-            Way::Remote(way) => way.answer.has_started(),
+            Way::Remote(target) => target.answer.has_started(),
         };
         if !has_started {
-            self.way = way;
-            let why = ending_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
-            self.refuse(&why);
+            self.way = target;
+            let reason =
+                ending_reason().unwrap_or_else(|| "the actor stopped before its turn".into());
+            self.refuse(&reason);
         } else if std::thread::panicking() && in_turn() {
             // The panic message is not available while unwinding, so `catch` sends the error later.
-            UNANSWERED.with_borrow_mut(|list| list.push(Box::new(way)));
+            UNANSWERED.with_borrow_mut(|list| list.push(Box::new(target)));
         } else {
-            let why = ending_reason().unwrap_or_else(|| "handler ended without an answer".into());
-            Box::new(way).unknown(why);
+            let reason =
+                ending_reason().unwrap_or_else(|| "handler ended without an answer".into());
+            Box::new(target).unknown(reason);
         }
     }
 }
@@ -209,19 +211,19 @@ impl<R: Send + 'static> std::fmt::Debug for Reply<R> {
 
 /// A reply target with the reply type erased.
 trait Unanswered {
-    fn unknown(self: Box<Self>, why: String);
+    fn unknown(self: Box<Self>, reason: String);
 }
 
 impl<R> Unanswered for Way<R> {
-    fn unknown(self: Box<Self>, why: String) {
-        let unknown = Err(AskError::Unknown(why));
+    fn unknown(self: Box<Self>, reason: String) {
+        let unknown = Err(AskError::Unknown(reason));
         match *self {
             Self::Sink => {}
             Self::Local(slot) => {
                 slot.stage.store(ENDED, Ordering::Release);
                 slot.resolve(unknown);
             }
-            Self::Remote(way) => way.send(unknown),
+            Self::Remote(target) => target.send(unknown),
         }
     }
 }
@@ -274,8 +276,8 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
             let text = panic_text(payload.as_ref());
             // The payload's destructor may panic too. There is nobody to report that panic to.
             drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(payload))));
-            for way in UNANSWERED.take() {
-                way.unknown(format!("the handler panicked: {text}"));
+            for target in UNANSWERED.take() {
+                target.unknown(format!("the handler panicked: {text}"));
             }
             Err(Panic { text })
         }
@@ -346,7 +348,7 @@ impl<R: Send + 'static> Ask<R> {
     #[must_use]
     pub fn refusal(&self) -> Option<&NotDelivered> {
         match &self.0 {
-            AskState::Failed(AskError::NotDelivered(why)) => Some(why),
+            AskState::Failed(AskError::NotDelivered(error)) => Some(error),
             _ => None,
         }
     }
@@ -415,8 +417,8 @@ impl<R> LocalAsk<R> {
             return Err(AskError::NotStarted("its deadline passed in the queue".into()));
         }
         let mut state = self.slot.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let late = || Err(AskError::Unknown("no answer before the deadline".into()));
-        state.answer.take().unwrap_or_else(late)
+        let timed_out = || Err(AskError::Unknown("no answer before the deadline".into()));
+        state.answer.take().unwrap_or_else(timed_out)
     }
 }
 

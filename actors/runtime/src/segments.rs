@@ -32,9 +32,9 @@ impl<T> Segments<T> {
         if last.len() < SEGMENT {
             return last.push_back(value);
         }
-        let mut another = VecDeque::with_capacity(SEGMENT);
-        another.push_back(value);
-        self.more.push_back(another);
+        let mut segment = VecDeque::with_capacity(SEGMENT);
+        segment.push_back(value);
+        self.more.push_back(segment);
     }
 
     pub(crate) fn front(&self) -> Option<&T> {
@@ -51,9 +51,9 @@ impl<T> Segments<T> {
 
     /// Frees the memory of an empty queue, except for `capacity` slots.
     #[inline]
-    pub(crate) fn shrink_to(&mut self, places: usize) {
-        if self.first.capacity() > places {
-            self.first.shrink_to(places);
+    pub(crate) fn shrink_to(&mut self, capacity: usize) {
+        if self.first.capacity() > capacity {
+            self.first.shrink_to(capacity);
         }
         if self.more.capacity() > 0 {
             self.more.shrink_to(0);
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_in_first_comes_out_first_over_all_segments() {
+    fn order_is_fifo_across_segments() {
         const N: usize = 10 * SEGMENT + 3;
         let mut queue = Segments::new();
         let mut next_in = 0;
@@ -100,12 +100,14 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_gives_its_memory_back() {
+    fn memory_is_freed_after_a_burst() {
         let mut queue = Segments::new();
-        (0..1000).for_each(|n| queue.push_back(n));
+        for n in 0..1000 {
+            queue.push_back(n);
+        }
         while queue.pop_front().is_some() {}
         assert!(queue.is_empty() && queue.front().is_none());
-        assert!(queue.first.capacity() <= SEGMENT, "worked off piece by piece");
+        assert!(queue.first.capacity() <= SEGMENT, "drained segments are freed");
         queue.shrink_to(16);
         assert_eq!((queue.first.capacity() <= 16, queue.more.capacity()), (true, 0));
     }

@@ -100,16 +100,17 @@ pub(crate) struct RestartHistory {
 
 impl RestartHistory {
     /// Records a failure at `now` and decides whether to restart the actor.
-    pub(crate) fn fail(&mut self, now: Instant, rules: &Supervision) -> Verdict {
-        while self.at.front().is_some_and(|at| now.saturating_duration_since(*at) >= rules.window) {
+    pub(crate) fn fail(&mut self, now: Instant, policy: &Supervision) -> Verdict {
+        while self.at.front().is_some_and(|at| now.saturating_duration_since(*at) >= policy.window)
+        {
             self.at.pop_front();
         }
         let n = self.at.len() as u32 + 1;
-        if n > rules.restarts_max {
+        if n > policy.restarts_max {
             return Verdict::GiveUp;
         }
         self.at.push_back(now);
-        Verdict::Restart(rules.backoff.wait(n))
+        Verdict::Restart(policy.backoff.wait(n))
     }
 }
 
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn one_failure_too_many_in_the_window_is_given_up() {
+    fn gives_up_when_the_limit_is_exceeded_within_the_window() {
         let mut history = RestartHistory::default();
         let start = Instant::now();
         assert_eq!(history.fail(start, &rules()), Verdict::Restart(SECOND));
@@ -148,8 +149,8 @@ mod tests {
         let mut history = RestartHistory::default();
         let start = Instant::now();
         for turn in 0..5 {
-            let verdict = history.fail(start + turn * 10 * SECOND, &rules());
-            assert_eq!(verdict, Verdict::Restart(SECOND));
+            let decision = history.fail(start + turn * 10 * SECOND, &rules());
+            assert_eq!(decision, Verdict::Restart(SECOND));
         }
     }
 }

@@ -12,7 +12,7 @@ fn tells_and_asks_are_handled_in_the_order_sent() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
         for n in 0..500 {
-            probe.to::<Note>().tell(note(&n.to_string())).expect("room");
+            probe.to::<Note>().tell(note(&n.to_string())).expect("not full");
         }
         let count = probe.to::<Note>().ask(note("last"), SECOND).await;
         assert_eq!(count, Ok(501));
@@ -23,10 +23,10 @@ fn tells_and_asks_are_handled_in_the_order_sent() {
 }
 
 #[test]
-fn an_asker_that_gives_up_does_not_cancel_its_message() {
+fn dropping_an_ask_does_not_cancel_its_message() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
-        probe.to::<Hold>().tell(Hold(100)).expect("room");
+        probe.to::<Hold>().tell(Hold(100)).expect("not full");
         drop(probe.to::<Note>().ask(note("kept"), SECOND));
         let notes = probe.to::<Notes>().ask(Notes, SECOND).await;
         assert_eq!(notes, Ok(vec!["held".into(), "kept".into()]));
@@ -37,7 +37,7 @@ fn an_asker_that_gives_up_does_not_cancel_its_message() {
 fn a_deadline_that_passes_in_the_queue_means_not_started() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
-        probe.to::<Hold>().tell(Hold(100)).expect("room");
+        probe.to::<Hold>().tell(Hold(100)).expect("not full");
         let late = probe.to::<Note>().ask(note("late"), Duration::from_millis(50)).await;
         assert!(matches!(late, Err(AskError::NotStarted(_))), "{late:?}");
         let notes = probe.to::<Notes>().ask(Notes, SECOND).await;
@@ -46,12 +46,12 @@ fn a_deadline_that_passes_in_the_queue_means_not_started() {
 }
 
 #[test]
-fn a_told_message_is_dropped_when_its_time_is_over() {
+fn an_expired_tell_is_dropped() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
-        probe.to::<Hold>().tell(Hold(100)).expect("room");
+        probe.to::<Hold>().tell(Hold(100)).expect("not full");
         let options = AskOptions::within(Duration::from_millis(50));
-        probe.to::<Note>().tell_with(note("late"), &options).expect("room");
+        probe.to::<Note>().tell_with(note("late"), &options).expect("not full");
         let notes = probe.to::<Notes>().ask(Notes, SECOND).await;
         assert_eq!(notes, Ok(vec!["held".into()]));
     });
@@ -76,7 +76,7 @@ fn a_reply_dropped_unsent_means_unknown() {
 }
 
 #[test]
-fn a_panic_means_unknown_with_its_text() {
+fn a_panic_means_unknown_with_the_panic_message() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
         let outcome = probe.to::<Break>().ask(Break("disk on fire".into()), SECOND).await;
@@ -89,9 +89,9 @@ fn a_panic_ends_the_other_asks_that_the_actor_was_working_on() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
         let working = probe.to::<Later>().ask(Later(500), SECOND);
-        probe.to::<Break>().tell(Break("boom".into())).expect("room");
-        let Err(AskError::Unknown(why)) = working.await else { panic!("must be unknown") };
-        assert!(why.contains("boom"), "{why}");
+        probe.to::<Break>().tell(Break("boom".into())).expect("not full");
+        let Err(AskError::Unknown(reason)) = working.await else { panic!("must be unknown") };
+        assert!(reason.contains("boom"), "{reason}");
     });
 }
 
@@ -110,18 +110,18 @@ fn stopped_before_its_turn_means_not_started() {
 }
 
 #[test]
-fn a_stopped_actor_takes_nothing() {
+fn a_stopped_actor_rejects_messages() {
     simulate(async {
         let system = system();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
         assert_eq!(probe.to::<Note>().ask(note("x"), SECOND).await, Ok(1));
         assert!(system.stop_and_wait(path("/probe/1"), SECOND).await);
-        let told = probe.to::<Note>().tell(note("x"));
-        assert!(matches!(told, Err(NotDelivered::Stopped(_))), "{told:?}");
+        let sent = probe.to::<Note>().tell(note("x"));
+        assert!(matches!(sent, Err(NotDelivered::Stopped(_))), "{sent:?}");
         let asked = system.actor_ref::<Note>(path("/probe/1")).ask(note("x"), SECOND).await;
-        let nobody = NotDelivered::NoSuchActor("/probe/1".into());
-        assert_eq!(asked, Err(AskError::NotDelivered(nobody)));
-        assert_eq!(entries(&diary), ["/probe/1 started", "/probe/1 stopping"]);
+        let no_such_actor = NotDelivered::NoSuchActor("/probe/1".into());
+        assert_eq!(asked, Err(AskError::NotDelivered(no_such_actor)));
+        assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 stopping"]);
     });
 }
 
@@ -129,23 +129,23 @@ fn a_stopped_actor_takes_nothing() {
 fn a_handler_sees_whether_its_asker_still_waits() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", SpawnOptions::default());
-        let (tell, told) = tokio::sync::oneshot::channel();
-        probe.to::<Hold>().tell(Hold(50)).expect("room");
+        let (role_tx, role_rx) = tokio::sync::oneshot::channel();
+        probe.to::<Hold>().tell(Hold(50)).expect("not full");
         drop(probe.to::<Later>().ask(Later(1), SECOND));
         let asked = probe.to::<Later>().ask(Later(1), SECOND);
-        probe.act(|_, ctx| assert!(tell.send(ctx.delivery().role()).is_ok())).expect("room");
+        probe.act(|_, ctx| assert!(role_tx.send(ctx.delivery().role()).is_ok())).expect("not full");
         assert_eq!(asked.await, Ok(()));
-        assert_eq!(told.await, Ok(gantry_wire::Role::Candidate));
+        assert_eq!(role_rx.await, Ok(gantry_wire::Role::Candidate));
     });
 }
 
 #[test]
-fn a_path_ref_meets_only_messages_of_the_protocol() {
+fn a_path_ref_delivers_only_messages_of_the_protocol() {
     simulate(async {
         let system = system();
         let (_probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        let told = system.actor_ref::<Stranger>(path("/probe/1")).tell(Stranger);
-        assert!(matches!(told, Err(NotDelivered::NotUnderstood { .. })), "{told:?}");
+        let sent = system.actor_ref::<Stranger>(path("/probe/1")).tell(Stranger);
+        assert!(matches!(sent, Err(NotDelivered::NotUnderstood { .. })), "{sent:?}");
     });
 }
 

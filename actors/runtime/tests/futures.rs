@@ -13,12 +13,12 @@ async fn notes(system: &System) -> Vec<String> {
 }
 
 #[test]
-fn other_messages_are_handled_beside_a_spawned_future() {
+fn other_messages_are_handled_while_a_spawned_future_runs() {
     simulate(async {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
         let later = probe.to::<Later>().ask(Later(100), SECOND);
-        probe.to::<Note>().tell(note("meanwhile")).expect("room");
+        probe.to::<Note>().tell(note("meanwhile")).expect("not full");
         assert_eq!(later.await, Ok(()));
         assert_eq!(notes(&system).await, ["meanwhile", "later"]);
     });
@@ -31,7 +31,7 @@ fn no_other_message_is_handled_during_a_hold() {
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
         let later = probe.to::<Later>().ask(Later(50), SECOND);
         let hold = probe.to::<Hold>().ask(Hold(100), SECOND);
-        probe.to::<Note>().tell(note("after")).expect("room");
+        probe.to::<Note>().tell(note("after")).expect("not full");
         assert_eq!(hold.await, Ok(()));
         assert_eq!(later.await, Ok(()));
         assert_eq!(notes(&system).await, ["held", "after", "later"]);
@@ -43,7 +43,7 @@ fn a_held_actor_can_be_stopped() {
     simulate(async {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        probe.to::<Hold>().tell(Hold(3_600_000)).expect("room");
+        probe.to::<Hold>().tell(Hold(3_600_000)).expect("not full");
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(system.stop_and_wait(path("/probe/1"), SECOND).await);
     });
@@ -53,45 +53,45 @@ fn a_held_actor_can_be_stopped() {
 fn a_timer_fires_unless_its_handle_is_dropped() {
     simulate(async {
         let system = system();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
-        let to = diary.clone();
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
+        let actor_log = log.clone();
         probe
             .act(move |_, ctx| {
-                let kept = to.clone();
-                let dropped = to;
-                ctx.after(SECOND, move |_, _| write(&kept, "detached")).detach();
-                drop(ctx.after(SECOND, move |_, _| write(&dropped, "dropped")));
+                let detached_log = actor_log.clone();
+                let dropped_log = actor_log;
+                ctx.after(SECOND, move |_, _| write(&detached_log, "detached")).detach();
+                drop(ctx.after(SECOND, move |_, _| write(&dropped_log, "dropped")));
             })
-            .expect("room");
+            .expect("not full");
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(entries(&diary), ["/probe/1 started", "detached"]);
+        assert_eq!(entries(&log), ["/probe/1 started", "detached"]);
     });
 }
 
 #[test]
-fn a_continuation_works_under_the_delivery_of_its_message() {
+fn a_continuation_inherits_the_delivery_of_its_message() {
     simulate(async {
         let system = system();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
-        let to = diary.clone();
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
+        let actor_log = log.clone();
         let fence = Fence { reign: 7, attempt: 1 };
         let options = AskOptions {
             fence: Some(fence),
             request: Some(RequestId(Uuid::from_u128(5))),
             ..AskOptions::within(SECOND)
         };
-        probe.to::<Later>().tell_with(Later(10), &options).expect("room");
+        probe.to::<Later>().tell_with(Later(10), &options).expect("not full");
         probe
             .act(move |_, ctx| {
-                write(&to, format!("{:?}", ctx.delivery().fence));
-                let inner = to.clone();
+                write(&actor_log, format!("{:?}", ctx.delivery().fence));
+                let continuation_log = actor_log.clone();
                 ctx.spawn_then(async {}, move |_, (), ctx| {
-                    write(&inner, format!("{:?}", ctx.delivery().fence));
+                    write(&continuation_log, format!("{:?}", ctx.delivery().fence));
                 });
             })
-            .expect("room");
+            .expect("not full");
         tokio::time::sleep(SECOND).await;
-        assert_eq!(entries(&diary), ["/probe/1 started", "None", "None"], "not the other's");
+        assert_eq!(entries(&log), ["/probe/1 started", "None", "None"], "no fence leaks");
     });
 }
 
@@ -101,10 +101,10 @@ fn an_actor_with_too_many_futures_takes_no_more_messages() {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
         for _ in 0..gantry_runtime::TASKS_MAX {
-            probe.to::<Later>().tell(Later(1000)).expect("room");
+            probe.to::<Later>().tell(Later(1000)).expect("not full");
             tokio::task::yield_now().await;
         }
-        probe.to::<Note>().tell(note("waits")).expect("room");
+        probe.to::<Note>().tell(note("waits")).expect("not full");
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert_eq!(system.actors()[0].mailbox_messages, 1);
         tokio::time::sleep(SECOND).await;

@@ -5,7 +5,7 @@ use gantry_runtime::{Escalation, SpawnOptions, Supervision, Thread, simulate};
 use crate::rig::*;
 
 #[test]
-fn actors_are_listed_with_what_they_did() {
+fn actors_are_listed_with_their_counters() {
     simulate(async {
         let system = system();
         let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
@@ -16,12 +16,12 @@ fn actors_are_listed_with_what_they_did() {
             ..SpawnOptions::default()
         };
         let (probe, _) = probe(&system, "/probe/1", options);
-        probe.to::<Break>().tell(Break("boom".into())).expect("room");
+        probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         assert_eq!(probe.to::<Note>().ask(note("x"), SECOND).await, Ok(1));
-        probe.to::<Hold>().tell(Hold(1000)).expect("room");
+        probe.to::<Hold>().tell(Hold(1000)).expect("not full");
         tokio::task::yield_now().await;
         tokio::time::sleep(SECOND / 10).await;
-        probe.to::<Blob>().tell(Blob(vec![0; 1000])).expect("room");
+        probe.to::<Blob>().tell(Blob(vec![0; 1000])).expect("not full");
         let [info] = system.actors().try_into().expect("one actor");
         assert_eq!(info.path, path("/probe/1"));
         assert_eq!(info.kind, "probe");
@@ -35,7 +35,7 @@ fn actors_are_listed_with_what_they_did() {
 }
 
 #[test]
-fn the_flight_recorder_knows_the_last_turns() {
+fn the_flight_recorder_has_the_last_turns() {
     simulate(async {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());

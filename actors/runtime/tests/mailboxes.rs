@@ -13,18 +13,18 @@ fn bounded(messages: usize, bytes: usize) -> SpawnOptions {
 }
 
 #[test]
-fn refuses_beyond_its_messages_however_many_refs_there_are() {
+fn the_message_limit_holds_across_many_refs() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", bounded(5, usize::MAX));
         let refs: Vec<_> = (0..1000).map(|_| probe.to::<Note>().clone()).collect();
-        let accepted = refs.iter().filter(|r| r.tell(note("x")).is_ok()).count();
+        let accepted = refs.iter().filter(|actor_ref| actor_ref.tell(note("x")).is_ok()).count();
         assert_eq!(accepted, 5);
         assert_eq!(refs[0].tell(note("x")), Err(NotDelivered::MailboxFull("/probe/1".into())));
     });
 }
 
 #[test]
-fn what_has_started_no_longer_counts() {
+fn started_messages_no_longer_count() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", bounded(2, usize::MAX));
         for round in 1..=10_u64 {
@@ -39,9 +39,9 @@ fn what_has_started_no_longer_counts() {
 fn messages_behind_a_running_one_still_count() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", bounded(3, usize::MAX));
-        probe.to::<Hold>().tell(Hold(100)).expect("room");
+        probe.to::<Hold>().tell(Hold(100)).expect("not full");
         for _ in 0..2 {
-            probe.to::<Note>().tell(note("x")).expect("room");
+            probe.to::<Note>().tell(note("x")).expect("not full");
         }
         tokio::time::sleep(SECOND / 20).await;
         // The hold has started and is out of the mailbox; the two behind it are not.
@@ -51,7 +51,7 @@ fn messages_behind_a_running_one_still_count() {
 }
 
 #[test]
-fn refuses_beyond_its_bytes() {
+fn the_byte_limit_is_enforced() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", bounded(1000, 10_000));
         let accepted = (0..20).filter(|_| probe.to::<Blob>().tell(Blob(vec![0; 3000])).is_ok());
@@ -60,11 +60,11 @@ fn refuses_beyond_its_bytes() {
 }
 
 #[test]
-fn a_message_larger_than_the_mailbox_is_told_so() {
+fn a_message_larger_than_the_mailbox_is_rejected_as_too_large() {
     simulate(async {
         let (probe, _) = probe(&system(), "/probe/1", bounded(1000, 10_000));
-        let told = probe.to::<Blob>().tell(Blob(vec![0; 10_001]));
-        assert_eq!(told, Err(NotDelivered::TooLarge { bytes: 10_001, bytes_max: 10_000 }));
+        let sent = probe.to::<Blob>().tell(Blob(vec![0; 10_001]));
+        assert_eq!(sent, Err(NotDelivered::TooLarge { bytes: 10_001, bytes_max: 10_000 }));
     });
 }
 
@@ -85,14 +85,14 @@ fn a_flooded_actor_lets_its_neighbours_run() {
         let (flooded, _) = probe(&system, "/probe/1", options);
         let (neighbour, _) = probe(&system, "/probe/2", SpawnOptions::default());
         for _ in 0..10_000 {
-            flooded.to::<Note>().tell(note("x")).expect("room");
+            flooded.to::<Note>().tell(note("x")).expect("not full");
         }
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let look = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
-            assert!(tell.send(ctx.system().actors()[0].mailbox_messages).is_ok());
+        let (depth_tx, depth_rx) = tokio::sync::oneshot::channel();
+        let report_depth = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
+            assert!(depth_tx.send(ctx.system().actors()[0].mailbox_messages).is_ok());
         };
-        neighbour.act(look).expect("room");
-        let waiting = told.await.expect("the neighbour ran");
+        neighbour.act(report_depth).expect("not full");
+        let waiting = depth_rx.await.expect("the neighbour ran");
         assert!(waiting > 5000, "the neighbour had to wait for the flood: {waiting} left");
     });
 }
@@ -102,9 +102,9 @@ const FLOOD: u64 = 200;
 
 /// Yields so that each task that is already scheduled runs exactly once.
 async fn one_turn_of_others() {
-    let mut is_over = false;
+    let mut has_yielded = false;
     std::future::poll_fn(|cx| {
-        if std::mem::replace(&mut is_over, true) {
+        if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         cx.waker().wake_by_ref();
@@ -114,21 +114,23 @@ async fn one_turn_of_others() {
 }
 
 #[test]
-fn what_comes_while_a_flooded_actor_lets_others_run_is_handled() {
+fn a_message_sent_while_a_flooded_actor_yields_is_handled() {
     simulate(async {
         let system = system();
         let (flooded, _) = probe(&system, "/probe/1", SpawnOptions::default());
         let (neighbour, _) = probe(&system, "/probe/2", SpawnOptions::default());
-        let (answered, answer) = oneshot::channel();
+        let (answer_tx, answer_rx) = oneshot::channel();
         let flood = async move {
-            (0..FLOOD).for_each(|_| flooded.to::<Note>().tell(note("x")).expect("room"));
+            for _ in 0..FLOOD {
+                flooded.to::<Note>().tell(note("x")).expect("not full");
+            }
             one_turn_of_others().await;
             flooded.to::<Note>().ask(note("last"), SECOND).await
         };
-        let begin = neighbour.act(move |_, ctx| {
-            ctx.spawn_then(flood, |_, n, _| answered.send(n).expect("the test waits"));
+        let queued = neighbour.act(move |_, ctx| {
+            ctx.spawn_then(flood, |_, n, _| answer_tx.send(n).expect("the test waits"));
         });
-        begin.expect("room");
-        assert_eq!(answer.await.expect("no panic"), Ok(FLOOD + 1));
+        queued.expect("not full");
+        assert_eq!(answer_rx.await.expect("no panic"), Ok(FLOOD + 1));
     });
 }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::rig::*;
 
 /// Starts boot number `boot` of node `n` (1 to 3), with a probe actor.
-fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, diary: &Diary) -> System {
+fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, log: &Diary) -> System {
     let platform = Platform::simulated(seed * 100 + n * 10 + boot);
     let node = node_id(u128::from(n));
     let boot = BootId(Uuid::from_u128(u128::from(boot)));
@@ -26,7 +26,7 @@ fn start(net: &SimNetwork, seed: u64, n: u64, boot: u64, diary: &Diary) -> Syste
         link.know(other, vec![net.addr(other)]);
     }
     system.attach(Arc::new(link));
-    let _probe = probe_in(&system, "/probe/1", SpawnOptions::default(), diary);
+    let _probe = probe_in(&system, "/probe/1", SpawnOptions::default(), log);
     system
 }
 
@@ -40,21 +40,21 @@ fn crash(net: &SimNetwork, system: &System) {
 }
 
 /// Sends `Note` and `Break` asks to random nodes, using the node's own RNG, and logs the outcomes.
-async fn talk(system: System, diary: Diary, start: Instant) {
+async fn talk(system: System, log: Diary, start: Instant) {
     for round in 0..40 {
         let draw = system.platform().random_u64();
         let to = node_id(u128::from(draw % 3) + 1);
         tokio::time::sleep(Duration::from_micros(draw % 5000)).await;
-        let at = path("/probe/1");
+        let probe_path = path("/probe/1");
         let outcome = if draw.is_multiple_of(11) {
             let boom = Break(format!("round {round}"));
-            format!("{:?}", system.remote::<Break>(to, at).ask(boom, SECOND).await)
+            format!("{:?}", system.remote::<Break>(to, probe_path).ask(boom, SECOND).await)
         } else {
-            format!("{:?}", system.remote::<Note>(to, at).ask(note("x"), SECOND / 2).await)
+            format!("{:?}", system.remote::<Note>(to, probe_path).ask(note("x"), SECOND / 2).await)
         };
-        let us = start.elapsed().as_micros();
+        let elapsed_us = start.elapsed().as_micros();
         let node = system.node();
-        write(&diary, format!("{us} {node} to {to}: {outcome}"));
+        write(&log, format!("{elapsed_us} {node} to {to}: {outcome}"));
     }
 }
 
@@ -62,38 +62,38 @@ async fn talk(system: System, diary: Diary, start: Instant) {
 /// the network trace.
 fn run(seed: u64) -> (Vec<String>, Vec<TraceEvent>) {
     simulate(async move {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let net = SimNetwork::new(seed, rough());
-        let diary = Diary::default();
-        let mut nodes: Vec<_> = (1..=3).map(|n| start(&net, seed, n, 1, &diary)).collect();
-        let talks: Vec<_> = nodes
+        let log = Diary::default();
+        let mut nodes: Vec<_> = (1..=3).map(|n| start(&net, seed, n, 1, &log)).collect();
+        let tasks: Vec<_> = nodes
             .iter()
-            .map(|system| tokio::task::spawn_local(talk(system.clone(), diary.clone(), begun)))
+            .map(|system| tokio::task::spawn_local(talk(system.clone(), log.clone(), started_at)))
             .collect();
         tokio::time::sleep(Duration::from_millis(60)).await;
         crash(&net, &nodes[2]);
         tokio::time::sleep(Duration::from_millis(60)).await;
-        nodes[2] = start(&net, seed, 3, 2, &diary);
-        for task in talks {
+        nodes[2] = start(&net, seed, 3, 2, &log);
+        for task in tasks {
             task.await.expect("no panic");
         }
         for info in nodes.iter().flat_map(System::actors) {
-            write(&diary, format!("{} {} {}", info.path, info.handled, info.restarts));
+            write(&log, format!("{} {} {}", info.path, info.handled, info.restarts));
         }
-        (entries(&diary), net.trace())
+        (entries(&log), net.trace())
     })
 }
 
 #[test]
-fn one_seed_gives_one_trace() {
-    let (seen, trace) = run(1);
-    assert!(seen.len() > 100, "{}", seen.len());
+fn the_same_seed_gives_the_same_trace() {
+    let (events, trace) = run(1);
+    assert!(events.len() > 100, "{}", events.len());
     assert!(trace.len() > 100, "{}", trace.len());
-    assert!(seen.iter().any(|entry| entry.contains("panicked")), "a panic was among it");
-    let (seen_again, trace_again) = run(1);
-    assert_eq!(seen, seen_again);
+    assert!(events.iter().any(|entry| entry.contains("panicked")), "a panic was among it");
+    let (events_again, trace_again) = run(1);
+    assert_eq!(events, events_again);
     assert_eq!(trace, trace_again);
-    assert_ne!(seen, run(2).0, "the seed decides");
+    assert_ne!(events, run(2).0, "the seed decides");
 }
 
 struct Third;
@@ -105,29 +105,29 @@ impl Router for Third {
 }
 
 #[test]
-fn watchers_hear_of_a_crash_by_silence_and_of_the_return_for_sure() {
+fn a_crash_is_reported_as_silent_and_a_new_boot_as_gone() {
     simulate(async {
         let net = SimNetwork::new(1, SimConfig::default());
-        let diary = Diary::default();
-        let one = start(&net, 1, 1, 1, &diary);
-        let three = start(&net, 1, 3, 1, &diary);
-        one.stop_and_wait(path("/probe/1"), SECOND).await;
-        one.set_router(Arc::new(Third));
-        let mut nodes = one.watch_nodes();
-        let mut watch = one.watch(&path("/probe/1"));
-        let probe = one.actor_ref::<Note>(path("/probe/1"));
+        let log = Diary::default();
+        let node1 = start(&net, 1, 1, 1, &log);
+        let node3 = start(&net, 1, 3, 1, &log);
+        node1.stop_and_wait(path("/probe/1"), SECOND).await;
+        node1.set_router(Arc::new(Third));
+        let mut nodes = node1.watch_nodes();
+        let mut watch = node1.watch(&path("/probe/1"));
+        let probe = node1.actor_ref::<Note>(path("/probe/1"));
         assert_eq!(probe.ask(note("x"), SECOND).await, Ok(1));
-        crash(&net, &three);
+        crash(&net, &node3);
         let silent = ActorEvent::NodeDown { certainty: NodeCertainty::Silent };
         assert_eq!(watch.next().await, Some(silent));
-        let _back = start(&net, 1, 3, 2, &diary);
+        let _back = start(&net, 1, 3, 2, &log);
         assert_eq!(probe.ask(note("x"), 10 * SECOND).await, Ok(1), "the same path, afresh");
         let gone = ActorEvent::NodeDown { certainty: NodeCertainty::Gone };
         assert_eq!(watch.next().await, Some(gone), "a new boot proves it");
-        let told: Vec<_> = std::iter::from_fn(|| nodes.try_recv().ok()).map(told).collect();
+        let changes: Vec<_> = std::iter::from_fn(|| nodes.try_recv().ok()).map(told).collect();
         let boot = |n| BootId(Uuid::from_u128(n));
         assert_eq!(
-            told,
+            changes,
             [
                 (node_id(3), boot(1), None),
                 (node_id(3), boot(1), Some(Certainty::Silent)),
@@ -156,34 +156,34 @@ impl BulkKind for Volume {
 }
 
 #[test]
-fn bulk_data_goes_beside_the_messages_with_a_typed_header() {
+fn a_bulk_stream_has_a_typed_header_and_carries_data() {
     simulate(async {
         let net = SimNetwork::new(7, SimConfig::default());
-        let diary = Diary::default();
-        let one = start(&net, 7, 1, 1, &diary);
-        let two = start(&net, 7, 2, 1, &diary);
-        let (taken, mut streams) = tokio::sync::mpsc::unbounded_channel();
+        let log = Diary::default();
+        let node1 = start(&net, 7, 1, 1, &log);
+        let node2 = start(&net, 7, 2, 1, &log);
+        let (streams_tx, mut streams) = tokio::sync::mpsc::unbounded_channel();
         let check = |_: &Peer, name: &String| match name.as_str() {
             "disk0" => Ok(()),
             other => Err(BulkRefusal::Declined { reason: format!("no volume {other}") }),
         };
-        let take = move |peer: &Peer, name: String, stream| {
-            taken.send((peer.node, name, stream)).expect("the test waits");
+        let on_stream = move |peer: &Peer, name: String, stream| {
+            streams_tx.send((peer.node, name, stream)).expect("the test waits");
         };
-        two.bulk().accept::<Volume>(check, take).expect("it has a link");
-        let refused = one.bulk().open::<Volume>(node_id(2), &"disk9".to_owned()).await;
-        let why = BulkRefusal::Declined { reason: "no volume disk9".to_owned() };
+        node2.bulk().accept::<Volume>(check, on_stream).expect("it has a link");
+        let refused = node1.bulk().open::<Volume>(node_id(2), &"disk9".to_owned()).await;
+        let reason = BulkRefusal::Declined { reason: "no volume disk9".to_owned() };
         let node = node_id(2).to_string();
-        assert_eq!(refused.map(drop), Err(BulkError::Refused { node, why }));
-        let opened = one.bulk().open::<Volume>(node_id(2), &"disk0".to_owned()).await;
-        let mut sending = opened.expect("it is taken");
-        let (from, name, mut coming) = streams.recv().await.expect("it came");
+        assert_eq!(refused.map(drop), Err(BulkError::Refused { node, reason }));
+        let opened = node1.bulk().open::<Volume>(node_id(2), &"disk0".to_owned()).await;
+        let mut outgoing = opened.expect("it is taken");
+        let (from, name, mut incoming) = streams.recv().await.expect("it came");
         assert_eq!((from, name.as_str()), (node_id(1), "disk0"));
-        sending.writer.write("blocks".into()).await.expect("it takes them");
-        let finish = sending.writer.finish();
+        outgoing.writer.write("blocks".into()).await.expect("it takes them");
+        let finish = outgoing.writer.finish();
         let read = async {
-            let bytes = coming.reader.read().await;
-            (bytes, coming.reader.read().await)
+            let bytes = incoming.reader.read().await;
+            (bytes, incoming.reader.read().await)
         };
         let (finished, read) = tokio::join!(finish, read);
         assert_eq!((finished, read), (Ok(()), (Ok(Some("blocks".into())), Ok(None))));

@@ -20,44 +20,44 @@ fn on(thread: Thread) -> SpawnOptions {
 
 /// Starts two nodes, of which the first knows the address of the second.
 fn pair(dir: &std::path::Path) -> (QuickNode, QuickNode) {
-    let near = QuickNode::start(dir, 1).expect("starts");
-    let far = QuickNode::start(dir, 2).expect("starts");
-    near.know(2, far.addr);
-    (near, far)
+    let client = QuickNode::start(dir, 1).expect("starts");
+    let server = QuickNode::start(dir, 2).expect("starts");
+    client.know(2, server.addr);
+    (client, server)
 }
 
 /// Retries a check that depends on a short timeout until it succeeds, because a busy machine may
 /// delay the ask or its reply.
-async fn at_last(what: &str, is_so: impl AsyncFn() -> bool) {
-    let repeated = async { while !is_so().await {} };
+async fn at_last(what: &str, check: impl AsyncFn() -> bool) {
+    let repeated = async { while !check().await {} };
     tokio::time::timeout(PATIENCE, repeated).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 #[tokio::test]
-async fn a_busy_user_actor_does_not_hold_up_the_network() {
+async fn a_busy_actor_does_not_block_the_network() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (near, far) = pair(&dir.path().join("nodes"));
-    let (busy, _) = probe(&far.system, "/probe/busy", on(Thread::Worker(0)));
-    let (_control, _) = probe(&far.system, "/probe/control", on(Thread::Control));
+    let (client, server) = pair(&dir.path().join("nodes"));
+    let (busy, _) = probe(&server.system, "/probe/busy", on(Thread::Worker(0)));
+    let (_control, _) = probe(&server.system, "/probe/control", on(Thread::Control));
     let (release, released) = mpsc::channel::<()>();
     busy.act(move |_, _| {
-        let _let_go = released.recv_timeout(PATIENCE);
+        let _released = released.recv_timeout(PATIENCE);
     })
-    .expect("room");
+    .expect("not full");
     let node = QuickNode::node_id(2);
-    let control = near.system.remote::<Note>(node, path("/probe/control"));
+    let control = client.system.remote::<Note>(node, path("/probe/control"));
     for n in 1..=100 {
         assert_eq!(control.ask(note("x"), PATIENCE).await, Ok(n), "while the other is busy");
     }
     // An ask that is queued at the busy actor must end with `NotStarted` at its deadline.
-    let late = near.system.remote::<Note>(node, path("/probe/busy"));
+    let late = client.system.remote::<Note>(node, path("/probe/busy"));
     let not_started =
         async || matches!(late.ask(note("x"), SHORT).await, Err(AskError::NotStarted(_)));
-    at_last("it is told that it was not started", not_started).await;
+    at_last("the ask ends with NotStarted", not_started).await;
     release.send(()).expect("it still blocks");
     let outcome = late.ask(note("y"), PATIENCE).await;
-    assert_eq!(outcome, Ok(1), "what was not started has not happened");
-    for node in [near, far] {
+    assert_eq!(outcome, Ok(1), "the expired asks were not handled");
+    for node in [client, server] {
         assert!(node.system.shutdown(PATIENCE).await);
         node.system.platform().stop();
     }
@@ -66,25 +66,26 @@ async fn a_busy_user_actor_does_not_hold_up_the_network() {
 #[tokio::test]
 async fn all_four_outcomes_arrive_over_quic() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (near, far) = pair(&dir.path().join("nodes"));
-    let (_probe, _) = probe(&far.system, "/probe/1", on(Thread::Control));
+    let (client, server) = pair(&dir.path().join("nodes"));
+    let (_probe, _) = probe(&server.system, "/probe/1", on(Thread::Control));
     let node = QuickNode::node_id(2);
-    let done = near.system.remote::<Note>(node, path("/probe/1")).ask(note("x"), PATIENCE).await;
+    let done = client.system.remote::<Note>(node, path("/probe/1")).ask(note("x"), PATIENCE).await;
     assert_eq!(done, Ok(1));
-    let nobody = near.system.remote::<Note>(node, path("/probe/2")).ask(note("x"), PATIENCE).await;
-    assert!(matches!(nobody, Err(AskError::NotDelivered(_))), "{nobody:?}");
+    let no_such_actor =
+        client.system.remote::<Note>(node, path("/probe/2")).ask(note("x"), PATIENCE).await;
+    assert!(matches!(no_such_actor, Err(AskError::NotDelivered(_))), "{no_such_actor:?}");
     let late = async || {
-        let hold = near.system.remote::<Hold>(node, path("/probe/1")).ask(Hold(2_000), SHORT);
-        let behind = near.system.remote::<Note>(node, path("/probe/1")).ask(note("x"), SHORT);
+        let hold = client.system.remote::<Hold>(node, path("/probe/1")).ask(Hold(2_000), SHORT);
+        let behind = client.system.remote::<Note>(node, path("/probe/1")).ask(note("x"), SHORT);
         let outcomes = tokio::join!(hold, behind);
         matches!(outcomes, (Err(AskError::Unknown(_)), Err(AskError::NotStarted(_))))
     };
-    at_last("one has started, and the other has waited", late).await;
-    let broken = near.system.remote::<Break>(node, path("/probe/1"));
+    at_last("the first ask is Unknown and the second NotStarted", late).await;
+    let broken = client.system.remote::<Break>(node, path("/probe/1"));
     let broken = broken.ask(Break("boom".into()), PATIENCE).await;
     let expected = AskError::Unknown("the handler panicked: boom".into());
-    assert_eq!(broken, Err(expected), "a panic is told to who asked");
-    for node in [near, far] {
+    assert_eq!(broken, Err(expected), "the asker gets the panic message");
+    for node in [client, server] {
         assert!(node.system.shutdown(PATIENCE).await);
         node.system.platform().stop();
     }

@@ -10,25 +10,25 @@ use gantry_wire::{AskError, NotDelivered};
 use crate::rig::*;
 
 fn virtual_probes(system: &System, idle: Duration) -> (Diary, Arc<AtomicUsize>) {
-    let diary = Diary::default();
+    let log = Diary::default();
     let activations = Arc::new(AtomicUsize::new(0));
-    let to = diary.clone();
+    let shared_log = log.clone();
     let count = activations.clone();
     system.set_activator("probe", move |system, path| {
         if path.as_str() == "/probe/elsewhere" {
             return Err(NotDelivered::Moved("to another node".into()));
         }
         count.fetch_add(1, Ordering::Relaxed);
-        let diary = to.clone();
+        let log = shared_log.clone();
         let options = SpawnOptions { passivate_after: Some(idle), ..SpawnOptions::default() };
-        let spawned = system.spawn(path.clone(), options, move || Probe::new(&diary));
+        let spawned = system.spawn(path.clone(), options, move || Probe::new(&log));
         spawned.map(drop).map_err(|error| NotDelivered::Stopped(error.to_string()))
     });
-    (diary, activations)
+    (log, activations)
 }
 
 #[test]
-fn a_message_activates_it() {
+fn a_message_activates_a_virtual_actor() {
     simulate(async {
         let system = system();
         let (_, activations) = virtual_probes(&system, SECOND);
@@ -43,7 +43,7 @@ fn a_message_activates_it() {
 fn an_activator_may_refuse() {
     simulate(async {
         let system = system();
-        let _kept = virtual_probes(&system, SECOND);
+        let _probes = virtual_probes(&system, SECOND);
         let refused = system.actor_ref::<Note>(path("/probe/elsewhere")).ask(note("a"), SECOND);
         let moved = NotDelivered::Moved("to another node".into());
         assert_eq!(refused.await, Err(AskError::NotDelivered(moved)));
@@ -51,22 +51,22 @@ fn an_activator_may_refuse() {
 }
 
 #[test]
-fn an_idle_one_is_passivated_and_made_afresh_by_the_next_message() {
+fn an_idle_actor_is_passivated_and_reactivated_by_the_next_message() {
     simulate(async {
         let system = system();
-        let (diary, activations) = virtual_probes(&system, SECOND);
+        let (log, activations) = virtual_probes(&system, SECOND);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         assert_eq!(probe.ask(note("a"), SECOND).await, Ok(1));
         tokio::time::sleep(2 * SECOND).await;
         assert!(!system.is_live(&path("/probe/7")));
-        assert_eq!(entries(&diary), ["/probe/7 started", "/probe/7 stopping"]);
+        assert_eq!(entries(&log), ["/probe/7 started", "/probe/7 stopping"]);
         assert_eq!(probe.ask(note("b"), SECOND).await, Ok(1), "with fresh state");
         assert_eq!(activations.load(Ordering::Relaxed), 2);
     });
 }
 
 #[test]
-fn messages_keep_it_awake() {
+fn messages_prevent_passivation() {
     simulate(async {
         let system = system();
         let (_, activations) = virtual_probes(&system, SECOND);
@@ -80,20 +80,20 @@ fn messages_keep_it_awake() {
 }
 
 #[test]
-fn work_in_flight_keeps_it_awake() {
+fn pending_futures_prevent_passivation() {
     simulate(async {
         let system = system();
-        let _kept = virtual_probes(&system, SECOND);
+        let _probes = virtual_probes(&system, SECOND);
         let later = system.actor_ref::<Later>(path("/probe/7")).ask(Later(5000), 10 * SECOND);
         assert_eq!(later.await, Ok(()));
     });
 }
 
 #[test]
-fn its_idle_time_begins_when_its_work_has_ended() {
+fn the_idle_time_starts_when_the_last_future_ends() {
     simulate(async {
         let system = system();
-        let _kept = virtual_probes(&system, SECOND);
+        let _probes = virtual_probes(&system, SECOND);
         let later = system.actor_ref::<Later>(path("/probe/7")).ask(Later(4500), 10 * SECOND);
         assert_eq!(later.await, Ok(()));
         tokio::time::sleep(SECOND * 9 / 10).await;
@@ -104,12 +104,12 @@ fn its_idle_time_begins_when_its_work_has_ended() {
 }
 
 #[test]
-fn every_accepted_message_is_handled_whenever_it_comes() {
+fn no_accepted_message_is_lost_to_passivation() {
     simulate(async {
         let system = system();
         // Sweep the gap between messages across the idle timeout.
         let idle = Duration::from_millis(5);
-        let (diary, activations) = virtual_probes(&system, idle);
+        let (log, activations) = virtual_probes(&system, idle);
         let probe = system.actor_ref::<Note>(path("/probe/7"));
         for gap_us in (4_000..6_500).step_by(50) {
             let answer = probe.ask(note("x"), SECOND).await;
@@ -118,7 +118,7 @@ fn every_accepted_message_is_handled_whenever_it_comes() {
         }
         let n = activations.load(Ordering::Relaxed);
         assert!((5..50).contains(&n), "{n} activations: the test must meet both cases");
-        let started = entries(&diary).iter().filter(|e| e.ends_with("started")).count();
+        let started = entries(&log).iter().filter(|entry| entry.ends_with("started")).count();
         assert!(started >= n);
     });
 }

@@ -12,44 +12,44 @@ use crate::rig::*;
 fn a_crashed_node_does_nothing_more() {
     simulate(async {
         let system = system();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
         assert_eq!(probe.to::<Note>().ask(note("x"), SECOND).await, Ok(1));
-        let to = diary.clone();
+        let actor_log = log.clone();
         let later = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
-            ctx.after(SECOND, move |_, _| write(&to, "after the crash")).detach();
+            ctx.after(SECOND, move |_, _| write(&actor_log, "after the crash")).detach();
         };
-        probe.act(later).expect("room");
+        probe.act(later).expect("not full");
         tokio::time::sleep(SECOND / 2).await;
         let node = system.platform().sim_node().expect("simulated");
         node.crash();
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(entries(&diary), ["/probe/1 started"], "no timer, no stopping hook");
+        assert_eq!(entries(&log), ["/probe/1 started"], "no timer, no stopping hook");
         assert!(node.is_crashed());
         node.resume();
-        assert!(node.is_crashed(), "a crash is for ever");
+        assert!(node.is_crashed(), "a crash is permanent");
     });
 }
 
 #[test]
-fn a_crashed_node_does_not_even_say_that_it_crashed() {
+fn a_crashed_node_sends_no_error_replies() {
     simulate(async {
         let net = Loopback::default();
-        let one = system_on(Platform::simulated(1), 1);
-        let two = system_on(Platform::simulated(2), 2);
-        net.join(&one, Role::Candidate);
-        net.join(&two, Role::Candidate);
-        let (_probe, _) = probe(&one, "/probe/1", SpawnOptions::default());
-        let asked = two.remote::<Later>(node_id(1), path("/probe/1")).ask(Later(5000), SECOND);
+        let node1 = system_on(Platform::simulated(1), 1);
+        let node2 = system_on(Platform::simulated(2), 2);
+        net.join(&node1, Role::Candidate);
+        net.join(&node2, Role::Candidate);
+        let (_probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
+        let asked = node2.remote::<Later>(node_id(1), path("/probe/1")).ask(Later(5000), SECOND);
         let start = Instant::now();
-        one.platform().sim_node().expect("simulated").crash();
+        node1.platform().sim_node().expect("simulated").crash();
         let outcome = asked.await;
         assert!(matches!(outcome, Err(AskError::Unknown(_))), "{outcome:?}");
-        assert!(start.elapsed() >= SECOND, "only time tells: {:?}", start.elapsed());
+        assert!(start.elapsed() >= SECOND, "the ask must time out: {:?}", start.elapsed());
     });
 }
 
 #[test]
-fn a_paused_node_goes_on_where_it_was() {
+fn a_paused_node_resumes_with_its_state() {
     simulate(async {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
@@ -66,16 +66,16 @@ fn a_paused_node_goes_on_where_it_was() {
 #[test]
 fn a_clock_jump_moves_the_wall_clock_of_one_node_only() {
     simulate(async {
-        let one = system_on(Platform::simulated(1), 1);
-        let two = system_on(Platform::simulated(2), 2);
-        let before = one.platform().clock().wall_us();
-        let monotonic = one.platform().clock().now();
-        assert_eq!(before, two.platform().clock().wall_us());
-        one.platform().sim_node().expect("simulated").jump_clock(-5_000_000);
+        let node1 = system_on(Platform::simulated(1), 1);
+        let node2 = system_on(Platform::simulated(2), 2);
+        let before = node1.platform().clock().wall_us();
+        let monotonic = node1.platform().clock().now();
+        assert_eq!(before, node2.platform().clock().wall_us());
+        node1.platform().sim_node().expect("simulated").jump_clock(-5_000_000);
         tokio::time::sleep(SECOND).await;
-        assert_eq!(one.platform().clock().wall_us(), before - 4_000_000);
-        assert_eq!(two.platform().clock().wall_us(), before + 1_000_000);
-        assert_eq!(one.platform().clock().now() - monotonic, SECOND);
+        assert_eq!(node1.platform().clock().wall_us(), before - 4_000_000);
+        assert_eq!(node2.platform().clock().wall_us(), before + 1_000_000);
+        assert_eq!(node1.platform().clock().now() - monotonic, SECOND);
     });
 }
 
@@ -83,12 +83,13 @@ fn a_clock_jump_moves_the_wall_clock_of_one_node_only() {
 fn blocking_work_takes_simulated_time() {
     simulate(async {
         let platform = Platform::simulated(7);
-        let until = Instant::now() + SECOND;
+        let deadline = Instant::now() + SECOND;
         let start = Instant::now();
         let mut took = Vec::new();
         for _ in 0..20 {
             let work = || 42;
-            let done = platform.blocking(BlockingClass::Disk, "fsync", "/test", until, work).await;
+            let done =
+                platform.blocking(BlockingClass::Disk, "fsync", "/test", deadline, work).await;
             assert_eq!(done, Ok(42));
             took.push(start.elapsed());
         }

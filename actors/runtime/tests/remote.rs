@@ -43,58 +43,58 @@ fn three(roles: [Role; 3]) -> [System; 3] {
 }
 
 #[test]
-fn the_same_ref_reaches_an_actor_here_and_elsewhere() {
+fn a_path_ref_reaches_both_local_and_remote_actors() {
     simulate(async {
-        let [one, two, _] = three([Role::Candidate; 3]);
-        routed(&two, &[("/probe/1", 1)]);
-        assert_eq!(one.actor_ref::<Note>(path("/probe/1")).ask(note("a"), SECOND).await, Ok(1));
-        let away = two.actor_ref::<Note>(path("/probe/1"));
-        assert_eq!(away.ask(note("b"), SECOND).await, Ok(2));
-        away.tell(note("c")).expect("the link takes it");
+        let [node1, node2, _] = three([Role::Candidate; 3]);
+        routed(&node2, &[("/probe/1", 1)]);
+        assert_eq!(node1.actor_ref::<Note>(path("/probe/1")).ask(note("a"), SECOND).await, Ok(1));
+        let remote = node2.actor_ref::<Note>(path("/probe/1"));
+        assert_eq!(remote.ask(note("b"), SECOND).await, Ok(2));
+        remote.tell(note("c")).expect("the link takes it");
         tokio::time::sleep(SECOND).await;
-        let notes = two.actor_ref::<Notes>(path("/probe/1")).ask(Notes, SECOND).await;
+        let notes = node2.actor_ref::<Notes>(path("/probe/1")).ask(Notes, SECOND).await;
         assert_eq!(notes, Ok(vec!["a".into(), "b".into(), "c".into()]));
     });
 }
 
 #[test]
-fn a_given_node_is_reached_whatever_the_router_says() {
+fn a_node_ref_ignores_the_router() {
     simulate(async {
-        let [_, two, _] = three([Role::Candidate; 3]);
-        routed(&two, &[]);
-        let away = two.remote::<Note>(node_id(1), path("/probe/1"));
-        assert_eq!(away.ask(note("a"), SECOND).await, Ok(1));
+        let [_, node2, _] = three([Role::Candidate; 3]);
+        routed(&node2, &[]);
+        let remote = node2.remote::<Note>(node_id(1), path("/probe/1"));
+        assert_eq!(remote.ask(note("a"), SECOND).await, Ok(1));
     });
 }
 
 #[test]
-fn outcomes_travel() {
+fn outcomes_reach_a_remote_asker() {
     simulate(async {
-        let [one, two, _] = three([Role::Candidate; 3]);
-        let to = |at: &str| two.remote::<Note>(node_id(1), path(at));
-        let nobody = to("/probe/none").ask(note("x"), SECOND).await;
+        let [node1, node2, _] = three([Role::Candidate; 3]);
+        let to = |at: &str| node2.remote::<Note>(node_id(1), path(at));
+        let no_such_actor = to("/probe/none").ask(note("x"), SECOND).await;
         let expected = NotDelivered::NoSuchActor("/probe/none".into());
-        assert_eq!(nobody, Err(AskError::NotDelivered(expected)));
-        let broken = two.remote::<Break>(node_id(1), path("/probe/1"));
+        assert_eq!(no_such_actor, Err(AskError::NotDelivered(expected)));
+        let broken = node2.remote::<Break>(node_id(1), path("/probe/1"));
         let unknown = broken.ask(Break("boom".into()), SECOND).await;
         assert_eq!(unknown, Err(AskError::Unknown("the handler panicked: boom".into())));
-        one.actor_ref::<Hold>(path("/probe/1")).tell(Hold(500)).expect("room");
+        node1.actor_ref::<Hold>(path("/probe/1")).tell(Hold(500)).expect("not full");
         let late = to("/probe/1").ask(note("x"), SECOND / 10).await;
         assert!(late.is_err());
-        let notes = one.actor_ref::<Notes>(path("/probe/1")).ask(Notes, SECOND).await;
-        assert_eq!(notes, Ok(vec!["held".into()]), "what was late was not handled");
+        let notes = node1.actor_ref::<Notes>(path("/probe/1")).ask(Notes, SECOND).await;
+        assert_eq!(notes, Ok(vec!["held".into()]), "the expired message was not handled");
     });
 }
 
 #[test]
 fn the_role_decides_who_may_send_what() {
     simulate(async {
-        let [one, two, three] = three([Role::Candidate, Role::Reader, Role::Admin]);
-        let mut events = one.events();
+        let [node1, node2, node3] = three([Role::Candidate, Role::Reader, Role::Admin]);
+        let mut events = node1.events();
         let at = || path("/probe/1");
-        let looked = two.remote::<Notes>(node_id(1), at()).ask(Notes, SECOND).await;
-        assert_eq!(looked, Ok(vec![]));
-        let changed = two.remote::<Note>(node_id(1), at()).ask(note("x"), SECOND).await;
+        let read = node2.remote::<Notes>(node_id(1), at()).ask(Notes, SECOND).await;
+        assert_eq!(read, Ok(vec![]));
+        let changed = node2.remote::<Note>(node_id(1), at()).ask(note("x"), SECOND).await;
         let forbidden =
             NotDelivered::Forbidden { role: "reader".into(), message: "rig.note".into() };
         assert_eq!(changed, Err(AskError::NotDelivered(forbidden.clone())));
@@ -105,18 +105,18 @@ fn the_role_decides_who_may_send_what() {
             reason: forbidden.to_string(),
         };
         assert_eq!(events.try_recv(), Ok(rejected));
-        assert_eq!(three.remote::<Note>(node_id(1), at()).ask(note("x"), SECOND).await, Ok(1));
+        assert_eq!(node3.remote::<Note>(node_id(1), at()).ask(note("x"), SECOND).await, Ok(1));
     });
 }
 
 #[test]
-fn a_node_passes_on_what_lives_elsewhere_in_the_name_of_the_sender() {
+fn a_node_forwards_a_message_with_the_role_of_its_sender() {
     simulate(async {
-        let [_, two, three] = three([Role::Candidate, Role::Node, Role::Reader]);
-        routed(&two, &[("/probe/1", 1)]);
-        let via_two = |at| three.remote::<Notes>(node_id(2), at);
-        assert_eq!(via_two(path("/probe/1")).ask(Notes, SECOND).await, Ok(vec![]));
-        let refused = three.remote::<Note>(node_id(2), path("/probe/1")).ask(note("x"), SECOND);
+        let [_, node2, node3] = three([Role::Candidate, Role::Node, Role::Reader]);
+        routed(&node2, &[("/probe/1", 1)]);
+        let via_node2 = |at| node3.remote::<Notes>(node_id(2), at);
+        assert_eq!(via_node2(path("/probe/1")).ask(Notes, SECOND).await, Ok(vec![]));
+        let refused = node3.remote::<Note>(node_id(2), path("/probe/1")).ask(note("x"), SECOND);
         let Err(AskError::NotDelivered(NotDelivered::Forbidden { role, .. })) = refused.await
         else {
             panic!("a reader must not change anything through a node")
@@ -128,10 +128,10 @@ fn a_node_passes_on_what_lives_elsewhere_in_the_name_of_the_sender() {
 #[test]
 fn a_routing_loop_ends() {
     simulate(async {
-        let [_, two, three] = three([Role::Candidate; 3]);
-        routed(&two, &[("/probe/x", 3)]);
-        routed(&three, &[("/probe/x", 2)]);
-        let outcome = two.actor_ref::<Note>(path("/probe/x")).ask(note("x"), SECOND).await;
+        let [_, node2, node3] = three([Role::Candidate; 3]);
+        routed(&node2, &[("/probe/x", 3)]);
+        routed(&node3, &[("/probe/x", 2)]);
+        let outcome = node2.actor_ref::<Note>(path("/probe/x")).ask(note("x"), SECOND).await;
         let Err(AskError::NotDelivered(NotDelivered::Unreachable { reason, .. })) = outcome else {
             panic!("must be refused: {outcome:?}")
         };
@@ -140,24 +140,24 @@ fn a_routing_loop_ends() {
 }
 
 #[test]
-fn an_unknown_home_says_why() {
+fn an_unknown_location_is_reported_with_its_reason() {
     simulate(async {
         let system = system();
         routed(&system, &[]);
-        let told = system.actor_ref::<Note>(path("/probe/1")).tell(note("x"));
-        let Err(NotDelivered::Unreachable { reason, .. }) = told else { panic!("{told:?}") };
+        let sent = system.actor_ref::<Note>(path("/probe/1")).tell(note("x"));
+        let Err(NotDelivered::Unreachable { reason, .. }) = sent else { panic!("{sent:?}") };
         assert_eq!(reason, "not on the map");
     });
 }
 
 #[test]
-fn a_sender_that_believes_in_another_incarnation_is_refused() {
+fn a_message_for_another_incarnation_is_rejected() {
     simulate(async {
-        let [one, two, _] = three([Role::Candidate; 3]);
+        let [node1, node2, _] = three([Role::Candidate; 3]);
         let options =
             SpawnOptions { incarnation: Some(IncarnationId(4)), ..SpawnOptions::default() };
-        let (_moved, _) = probe(&one, "/probe/moved", options);
-        for system in [&one, &two] {
+        let (_moved, _) = probe(&node1, "/probe/moved", options);
+        for system in [&node1, &node2] {
             let to = system.remote::<Note>(node_id(1), path("/probe/moved"));
             let ask = |incarnation| {
                 let incarnation = Some(IncarnationId(incarnation));
@@ -176,7 +176,7 @@ fn a_sender_that_believes_in_another_incarnation_is_refused() {
 #[test]
 fn without_a_link_nothing_is_reachable() {
     simulate(async {
-        let told = system().remote::<Note>(node_id(9), path("/probe/1")).tell(note("x"));
-        assert!(matches!(told, Err(NotDelivered::Unreachable { .. })));
+        let sent = system().remote::<Note>(node_id(9), path("/probe/1")).tell(note("x"));
+        assert!(matches!(sent, Err(NotDelivered::Unreachable { .. })));
     });
 }

@@ -105,17 +105,17 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    pub(crate) fn new(diary: &Diary) -> Self {
-        Self { notes: Vec::new(), diary: diary.clone() }
+    pub(crate) fn new(log: &Diary) -> Self {
+        Self { notes: Vec::new(), diary: log.clone() }
     }
 }
 
-pub(crate) fn entries(diary: &Diary) -> Vec<String> {
-    diary.lock().expect("no test panics while it holds this").clone()
+pub(crate) fn entries(log: &Diary) -> Vec<String> {
+    log.lock().expect("no test panics while it holds this").clone()
 }
 
-pub(crate) fn write(diary: &Diary, entry: impl Into<String>) {
-    diary.lock().expect("no test panics while it holds this").push(entry.into());
+pub(crate) fn write(log: &Diary, entry: impl Into<String>) {
+    log.lock().expect("no test panics while it holds this").push(entry.into());
 }
 
 impl Actor for Probe {
@@ -196,18 +196,13 @@ pub(crate) type ProbeRef = gantry_runtime::LocalRef<Probe>;
 
 /// Spawns a probe at the path `at` and returns it with its event log.
 pub(crate) fn probe(system: &System, at: &str, options: SpawnOptions) -> (ProbeRef, Diary) {
-    let diary = Diary::default();
-    (probe_in(system, at, options, &diary), diary)
+    let log = Diary::default();
+    (probe_in(system, at, options, &log), log)
 }
 
-pub(crate) fn probe_in(
-    system: &System,
-    at: &str,
-    options: SpawnOptions,
-    diary: &Diary,
-) -> ProbeRef {
-    let diary = diary.clone();
-    system.spawn(path(at), options, move || Probe::new(&diary)).expect("a free path")
+pub(crate) fn probe_in(system: &System, at: &str, options: SpawnOptions, log: &Diary) -> ProbeRef {
+    let log = log.clone();
+    system.spawn(path(at), options, move || Probe::new(&log)).expect("a free path")
 }
 
 pub(crate) fn note(text: &str) -> Note {

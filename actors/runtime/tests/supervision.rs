@@ -34,12 +34,12 @@ fn a_panic_in_a_handler_leaves_ref_and_queue_alive() {
     simulate(async {
         let system = system();
         let mut events = system.events();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
-        probe.to::<Note>().tell(note("lost with the state")).expect("room");
-        probe.to::<Break>().tell(Break("boom".into())).expect("room");
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
+        probe.to::<Note>().tell(note("lost with the state")).expect("not full");
+        probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         let queued = probe.to::<Note>().ask(note("queued"), SECOND);
-        assert_eq!(queued.await, Ok(1), "handled by the one made afresh");
-        assert_eq!(entries(&diary), ["/probe/1 started", "/probe/1 started"]);
+        assert_eq!(queued.await, Ok(1), "handled by the restarted actor");
+        assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 started"]);
         let at = path("/probe/1");
         let failed =
             SystemEvent::Failed { path: at.clone(), during: "rig.break", text: "boom".into() };
@@ -53,14 +53,14 @@ fn panics_in_closures_and_continuations_are_caught_too() {
         let system = system();
         let mut events = system.events();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        probe.act(|_, _| panic!("in a closure")).expect("room");
-        probe.act(|_, ctx| ctx.spawn_then(async {}, |_, (), _| panic!("then"))).expect("room");
+        probe.act(|_, _| panic!("in a closure")).expect("not full");
+        probe.act(|_, ctx| ctx.spawn_then(async {}, |_, (), _| panic!("then"))).expect("not full");
         settled().await;
         probe
             .act(|_, ctx| ctx.spawn_then(async { panic!("future") }, |_, (), _| {}))
-            .expect("room");
+            .expect("not full");
         settled().await;
-        probe.act(|_, ctx| ctx.hold_then(async {}, |_, (), _| panic!("hold"))).expect("room");
+        probe.act(|_, ctx| ctx.hold_then(async {}, |_, (), _| panic!("hold"))).expect("not full");
         settled().await;
         assert_eq!(probe.to::<Note>().ask(note("alive"), SECOND).await, Ok(1));
         let texts: Vec<_> = seen(&mut events)
@@ -77,23 +77,23 @@ fn panics_in_closures_and_continuations_are_caught_too() {
 }
 
 #[test]
-fn futures_of_a_failed_run_die_with_it() {
+fn a_failure_drops_the_futures_and_timers_of_the_actor() {
     simulate(async {
         let system = system();
-        let (probe, diary) = probe(&system, "/probe/1", SpawnOptions::default());
-        let to = diary.clone();
+        let (probe, log) = probe(&system, "/probe/1", SpawnOptions::default());
+        let actor_log = log.clone();
         probe
             .act(move |_, ctx| {
-                let then = to.clone();
-                let timer = to;
+                let then_log = actor_log.clone();
+                let timer_log = actor_log;
                 let sleep = tokio::time::sleep(SECOND / 2);
-                ctx.spawn_then(sleep, move |_, (), _| write(&then, "then"));
-                ctx.after(SECOND / 2, move |_, _| write(&timer, "timer")).detach();
+                ctx.spawn_then(sleep, move |_, (), _| write(&then_log, "then"));
+                ctx.after(SECOND / 2, move |_, _| write(&timer_log, "timer")).detach();
             })
-            .expect("room");
-        probe.act(|_, _| panic!("boom")).expect("room");
+            .expect("not full");
+        probe.act(|_, _| panic!("boom")).expect("not full");
         settled().await;
-        assert_eq!(entries(&diary), ["/probe/1 started", "/probe/1 started"]);
+        assert_eq!(entries(&log), ["/probe/1 started", "/probe/1 started"]);
     });
 }
 
@@ -109,27 +109,28 @@ impl Actor for Unborn {
 }
 
 /// Spawns an actor whose factory logs the time and panics the first `n_failures` times.
-fn unborn(system: &System, supervision: Supervision, until: usize) -> (Diary, Instant) {
-    let diary = Diary::default();
+fn unborn(system: &System, supervision: Supervision, n_failures: usize) -> (Diary, Instant) {
+    let log = Diary::default();
     let start = Instant::now();
-    let to = diary.clone();
-    let make = move || {
-        write(&to, format!("{}", start.elapsed().as_millis()));
-        assert!(entries(&to).len() > until, "not yet");
+    let factory_log = log.clone();
+    let factory = move || {
+        write(&factory_log, format!("{}", start.elapsed().as_millis()));
+        assert!(entries(&factory_log).len() > n_failures, "not yet");
         Unborn
     };
-    system.spawn(path("/unborn"), supervised(supervision), make).expect("a free path");
-    (diary, start)
+    system.spawn(path("/unborn"), supervised(supervision), factory).expect("a free path");
+    (log, start)
 }
 
 #[test]
-fn a_panic_in_the_factory_is_cured_after_a_growing_back_off() {
+fn a_panicking_factory_is_retried_with_growing_backoff() {
     simulate(async {
         let backoff =
             Backoff { first: Duration::from_millis(100), max: Duration::from_millis(300) };
-        let (diary, _) = unborn(&system(), Supervision { backoff, ..Supervision::default() }, 4);
+        let (log, _) = unborn(&system(), Supervision { backoff, ..Supervision::default() }, 4);
         tokio::time::sleep(5 * SECOND).await;
-        let waits: Vec<u64> = entries(&diary).iter().map(|e| e.parse().expect("ms")).collect();
+        let waits: Vec<u64> =
+            entries(&log).iter().map(|entry| entry.parse().expect("ms")).collect();
         let steps: Vec<_> = waits.windows(2).map(|pair| pair[1] - pair[0]).collect();
         // tokio's timer has a granularity of one millisecond.
         let expected = [100, 200, 300, 300];
@@ -141,18 +142,18 @@ fn a_panic_in_the_factory_is_cured_after_a_growing_back_off() {
 }
 
 #[test]
-fn too_many_failures_stop_it_and_report() {
+fn too_many_failures_stop_the_actor_and_are_reported() {
     simulate(async {
         let system = system();
         let mut events = system.events();
-        let rules = Supervision {
+        let policy = Supervision {
             restarts_max: 2,
             escalation: Escalation::Report,
             ..Supervision::default()
         };
-        let (probe, _) = probe(&system, "/probe/1", supervised(rules));
+        let (probe, _) = probe(&system, "/probe/1", supervised(policy));
         for _ in 0..4 {
-            probe.to::<Break>().tell(Break("boom".into())).expect("room");
+            probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         }
         let queued = probe.to::<Note>().ask(note("queued"), 10 * SECOND);
         assert!(matches!(queued.await, Err(gantry_wire::AskError::NotStarted(_))));
@@ -161,8 +162,8 @@ fn too_many_failures_stop_it_and_report() {
         let escalated =
             SystemEvent::Escalated { path: path("/probe/1"), parent: None, text: "boom".into() };
         assert_eq!(last, Some(escalated));
-        let told = probe.to::<Note>().tell(note("x"));
-        assert!(matches!(told, Err(NotDelivered::Stopped(_))));
+        let sent = probe.to::<Note>().tell(note("x"));
+        assert!(matches!(sent, Err(NotDelivered::Stopped(_))));
     });
 }
 
@@ -170,18 +171,19 @@ fn too_many_failures_stop_it_and_report() {
 fn too_many_failures_fail_the_parent() {
     simulate(async {
         let system = system();
-        let diary = Diary::default();
-        let parent = probe_in(&system, "/probe/parent", SpawnOptions::default(), &diary);
-        parent.to::<Note>().tell(note("state")).expect("room");
-        let rules = Supervision { restarts_max: 0, ..Supervision::default() };
-        let options = SpawnOptions { parent: Some(path("/probe/parent")), ..supervised(rules) };
-        let child = probe_in(&system, "/probe/child", options, &diary);
-        child.to::<Break>().tell(Break("boom".into())).expect("room");
+        let log = Diary::default();
+        let parent = probe_in(&system, "/probe/parent", SpawnOptions::default(), &log);
+        parent.to::<Note>().tell(note("state")).expect("not full");
+        let policy = Supervision { restarts_max: 0, ..Supervision::default() };
+        let options = SpawnOptions { parent: Some(path("/probe/parent")), ..supervised(policy) };
+        let child = probe_in(&system, "/probe/child", options, &log);
+        child.to::<Break>().tell(Break("boom".into())).expect("not full");
         settled().await;
         assert!(!system.is_live(&path("/probe/child")));
         let notes = parent.to::<Notes>().ask(Notes, SECOND).await;
-        assert_eq!(notes, Ok(vec![]), "the parent was made again");
-        let started = entries(&diary).iter().filter(|e| *e == "/probe/parent started").count();
+        assert_eq!(notes, Ok(vec![]), "the parent was restarted");
+        let started =
+            entries(&log).iter().filter(|entry| *entry == "/probe/parent started").count();
         assert_eq!(started, 2);
     });
 }
@@ -190,17 +192,17 @@ fn too_many_failures_fail_the_parent() {
 fn an_actor_restarts_without_its_siblings() {
     simulate(async {
         let system = system();
-        let diary = Diary::default();
-        let spawn = |at: &str| probe_in(&system, at, child("/team"), &diary);
+        let log = Diary::default();
+        let spawn = |at: &str| probe_in(&system, at, child("/team"), &log);
         let _a = spawn("/probe/a");
         let b = spawn("/probe/b");
         let _c = spawn("/probe/c");
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let before = entries(&diary).len();
+        let before = entries(&log).len();
         assert_eq!(before, 3);
-        b.to::<Break>().tell(Break("boom".into())).expect("room");
+        b.to::<Break>().tell(Break("boom".into())).expect("not full");
         settled().await;
-        assert_eq!(entries(&diary).split_off(before), ["/probe/b started"]);
+        assert_eq!(entries(&log).split_off(before), ["/probe/b started"]);
     });
 }
 
@@ -209,8 +211,8 @@ fn an_actor_is_down_during_its_back_off_and_keeps_its_queue() {
     simulate(async {
         let system = system();
         let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
-        probe.to::<Note>().tell(note("before")).expect("room");
-        probe.to::<Break>().tell(Break("boom".into())).expect("room");
+        probe.to::<Note>().tell(note("before")).expect("not full");
+        probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(system.actors().iter().all(|actor| actor.is_down));
         let queued = probe.to::<Note>().ask(note("meanwhile"), SECOND).await;
@@ -235,9 +237,9 @@ fn an_actor_in_back_off_can_be_stopped() {
     simulate(async {
         let system = system();
         let backoff = Backoff { first: 3600 * SECOND, max: 3600 * SECOND };
-        let rules = Supervision { backoff, ..Supervision::default() };
-        let (probe, _) = probe(&system, "/probe/1", supervised(rules));
-        probe.to::<Break>().tell(Break("boom".into())).expect("room");
+        let policy = Supervision { backoff, ..Supervision::default() };
+        let (probe, _) = probe(&system, "/probe/1", supervised(policy));
+        probe.to::<Break>().tell(Break("boom".into())).expect("not full");
         let queued = probe.to::<Note>().ask(note("x"), 10 * SECOND);
         tokio::time::sleep(Duration::from_millis(5)).await;
         assert!(system.stop_and_wait(path("/probe/1"), SECOND).await);
@@ -246,16 +248,16 @@ fn an_actor_in_back_off_can_be_stopped() {
 }
 
 #[test]
-fn shutdown_stops_the_youngest_first_and_spawns_no_more() {
+fn shutdown_stops_actors_in_reverse_order_and_rejects_spawns() {
     simulate(async {
         let system = system();
-        let diary = Diary::default();
+        let log = Diary::default();
         for at in ["/probe/b", "/probe/a", "/probe/c"] {
-            let _probe = probe_in(&system, at, SpawnOptions::default(), &diary);
+            let _probe = probe_in(&system, at, SpawnOptions::default(), &log);
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(system.shutdown(SECOND).await);
-        let stopped = entries(&diary).split_off(3);
+        let stopped = entries(&log).split_off(3);
         assert_eq!(stopped, ["/probe/c stopping", "/probe/a stopping", "/probe/b stopping"]);
         let refused = system.spawn(path("/probe/d"), SpawnOptions::default(), || Unborn);
         assert_eq!(refused.err(), Some(gantry_runtime::SpawnError::ShuttingDown(path("/probe/d"))));
@@ -263,17 +265,17 @@ fn shutdown_stops_the_youngest_first_and_spawns_no_more() {
 }
 
 #[test]
-fn a_system_that_was_shut_down_lets_go_of_what_keeps_it() {
+fn shutdown_breaks_reference_cycles() {
     simulate(async {
         let system = system();
-        let kept = Arc::new(());
-        let held = (system.clone(), kept.clone());
+        let marker = Arc::new(());
+        let captured = (system.clone(), marker.clone());
         system.set_activator("probe", move |_, path| {
-            let _both = &held;
+            let _both = &captured;
             Err(NotDelivered::NoSuchActor(path.to_string()))
         });
         assert!(system.shutdown(SECOND).await);
-        assert_eq!(Arc::strong_count(&kept), 1);
+        assert_eq!(Arc::strong_count(&marker), 1);
     });
 }
 

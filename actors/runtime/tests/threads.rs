@@ -25,12 +25,12 @@ fn on(thread: Thread) -> SpawnOptions {
 
 /// Returns the thread that an actor runs on.
 fn thread_of(probe: &ProbeRef) -> std::thread::ThreadId {
-    let (tell, told) = mpsc::channel();
-    let say = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
-        tell.send(std::thread::current().id()).expect("the test waits");
+    let (thread_tx, thread_rx) = mpsc::channel();
+    let report_thread = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
+        thread_tx.send(std::thread::current().id()).expect("the test waits");
     };
-    probe.act(say).expect("room");
-    told.recv_timeout(PATIENCE).expect("the actor runs")
+    probe.act(report_thread).expect("not full");
+    thread_rx.recv_timeout(PATIENCE).expect("the actor runs")
 }
 
 #[test]
@@ -42,9 +42,9 @@ fn actors_run_on_the_threads_that_they_were_given() {
     let second = thread_of(&probe("/probe/1", Thread::Worker(1)));
     let wrapped = thread_of(&probe("/probe/2", Thread::Worker(2)));
     assert_eq!(wrapped, first);
-    let mut all = vec![control, first, second, std::thread::current().id()];
-    all.dedup();
-    assert_eq!(all.len(), 4);
+    let mut threads = vec![control, first, second, std::thread::current().id()];
+    threads.dedup();
+    assert_eq!(threads.len(), 4);
 }
 
 #[tokio::test]
@@ -59,32 +59,32 @@ async fn asks_cross_threads() {
 }
 
 #[test]
-fn nothing_is_lost_or_doubled_when_many_threads_tell_at_once() {
+fn concurrent_tells_are_neither_lost_nor_duplicated() {
     let system = real(1);
     let limits = MailboxLimits { messages: 100, bytes: usize::MAX };
     let options = SpawnOptions { mailbox: limits, ..SpawnOptions::default() };
     let (probe, _) = probe(&system, "/probe/1", options);
-    let tellers: Vec<_> = (0..4)
+    let senders: Vec<_> = (0..4)
         .map(|_| {
             let to = probe.to::<Note>();
             std::thread::spawn(move || (0..5000).filter(|_| to.tell(note("x")).is_ok()).count())
         })
         .collect();
-    let accepted: usize = tellers.into_iter().map(|t| t.join().expect("no panic")).sum();
+    let accepted: usize = senders.into_iter().map(|sender| sender.join().expect("no panic")).sum();
     assert!(accepted >= 100);
-    let (tell, told) = mpsc::channel();
-    let mut say = Some(tell);
+    let (count_tx, count_rx) = mpsc::channel();
+    let mut spare_tx = Some(count_tx);
     let handled = loop {
         // The mailbox may still be full, so retry until the closure is accepted.
-        let Some(tell) = say.take() else { unreachable!("given back on refusal") };
-        let again = tell.clone();
+        let Some(count_tx) = spare_tx.take() else { unreachable!("refilled before each retry") };
+        let next_tx = count_tx.clone();
         let sent = probe.act(move |_, ctx| {
             let handled = ctx.system().actors()[0].handled;
-            tell.send(handled).expect("the test waits");
+            count_tx.send(handled).expect("the test waits");
         });
         match sent {
-            Ok(()) => break told.recv_timeout(PATIENCE).expect("the actor runs"),
-            Err(_) => say = Some(again),
+            Ok(()) => break count_rx.recv_timeout(PATIENCE).expect("the actor runs"),
+            Err(_) => spare_tx = Some(next_tx),
         }
         std::thread::yield_now();
     };
@@ -105,65 +105,69 @@ async fn a_thread_that_ends_resolves_every_ask() {
 }
 
 #[tokio::test]
-async fn blocking_work_runs_elsewhere_and_its_actor_goes_on() {
+async fn blocking_work_runs_on_another_thread_without_blocking_the_actor() {
     let system = real(1);
     let (probe, _) = probe(&system, "/probe/1", SpawnOptions::default());
     let (release, wait) = mpsc::channel();
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (result_tx, result_rx) = tokio::sync::oneshot::channel();
     probe
         .act(move |_, ctx| {
-            let here = std::thread::current().id();
+            let actor_thread = std::thread::current().id();
             let work = ctx.blocking(BlockingClass::Disk, "wait for the test", move || {
                 wait.recv_timeout(PATIENCE).expect("the test goes on");
                 std::thread::current().id()
             });
-            ctx.spawn_then(work, move |_, there, _| {
-                assert!(tell.send(there.map(|there| there == here)).is_ok());
+            ctx.spawn_then(work, move |_, work_thread, _| {
+                assert!(
+                    result_tx
+                        .send(work_thread.map(|work_thread| work_thread == actor_thread))
+                        .is_ok()
+                );
             });
         })
-        .expect("room");
+        .expect("not full");
     assert_eq!(probe.to::<Note>().ask(note("meanwhile"), PATIENCE).await, Ok(1));
     release.send(()).expect("the work waits");
-    assert_eq!(told.await, Ok(Ok(false)));
+    assert_eq!(result_rx.await, Ok(Ok(false)));
 }
 
 /// Time is paused, so that all callers are queued before the first one times out.
 #[tokio::test(start_paused = true)]
-async fn a_full_pool_refuses_and_a_late_place_is_not_taken() {
+async fn a_full_pool_rejects_work_and_queued_work_times_out() {
     let platform = Platform::real(RealConfig { workers: 0, ..RealConfig::default() });
     let platform = platform.expect("threads");
     let (release, wait) = mpsc::channel::<()>();
     let wait = std::sync::Arc::new(std::sync::Mutex::new(wait));
     let class = BlockingClass::Quick;
-    let until = |wait| platform.clock().now() + wait;
-    let run = |until| {
+    let deadline = |wait| platform.clock().now() + wait;
+    let run = |deadline| {
         let platform = platform.clone();
         let wait = wait.clone();
         tokio::spawn(async move {
             let work = move || wait.lock().expect("lock").recv_timeout(PATIENCE).is_ok();
-            platform.blocking(class, "wait", "/test", until, work).await
+            platform.blocking(class, "wait", "/test", deadline, work).await
         })
     };
-    let mut at_work = Vec::new();
-    let mut refused = 0;
-    let mut late = 0;
+    let mut running = Vec::new();
+    let mut n_rejected = 0;
+    let mut n_timed_out = 0;
     for _ in 0..4 {
-        at_work.push(run(until(PATIENCE)));
+        running.push(run(deadline(PATIENCE)));
     }
     tokio::task::yield_now().await;
-    let waiting: Vec<_> = (0..1100).map(|_| run(until(Duration::from_millis(200)))).collect();
+    let waiting: Vec<_> = (0..1100).map(|_| run(deadline(Duration::from_millis(200)))).collect();
     for task in waiting {
         match task.await.expect("no panic") {
-            Err(BlockingError::Busy { .. }) => refused += 1,
-            Err(BlockingError::NotStarted { .. }) => late += 1,
+            Err(BlockingError::Busy { .. }) => n_rejected += 1,
+            Err(BlockingError::NotStarted { .. }) => n_timed_out += 1,
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!((refused, late), (1100 - 1024, 1024));
+    assert_eq!((n_rejected, n_timed_out), (1100 - 1024, 1024));
     for _ in 0..4 {
         release.send(()).expect("somebody waits");
     }
-    for task in at_work {
+    for task in running {
         assert_eq!(task.await.expect("no panic"), Ok(true));
     }
 }
@@ -172,15 +176,15 @@ async fn a_full_pool_refuses_and_a_late_place_is_not_taken() {
 async fn a_panic_in_blocking_work_is_an_error() {
     let system = real(0);
     let platform = system.platform();
-    let until = platform.clock().now() + PATIENCE;
+    let deadline = platform.clock().now() + PATIENCE;
     let work = || -> u8 { panic!("bad block") };
-    let outcome = platform.blocking(BlockingClass::Disk, "read", "/test", until, work).await;
+    let outcome = platform.blocking(BlockingClass::Disk, "read", "/test", deadline, work).await;
     let text = "bad block".to_owned();
     assert_eq!(outcome, Err(BlockingError::Panicked { name: "read", text }));
 }
 
 #[test]
-fn a_mistyped_number_of_threads_is_refused() {
+fn an_excessive_number_of_workers_is_rejected() {
     let refused = Platform::real(RealConfig { workers: 100_000, ..RealConfig::default() });
     assert!(matches!(refused, Err(PlatformError::TooManyWorkers { workers: 100_000 })));
 }
@@ -197,45 +201,45 @@ fn randomness_differs() {
 
 /// Waits for a `Stuck` event and returns the actor's path and the name of the turn.
 fn named(events: &mut tokio::sync::broadcast::Receiver<SystemEvent>) -> (String, &'static str) {
-    let until = tokio::time::Instant::now() + PATIENCE;
-    while tokio::time::Instant::now() < until {
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while tokio::time::Instant::now() < deadline {
         match events.try_recv() {
             Ok(SystemEvent::Stuck { path, during, took }) => {
-                assert!(took >= STUCK_AFTER, "named too early: {took:?}");
+                assert!(took >= STUCK_AFTER, "reported too early: {took:?}");
                 return (path.to_string(), during);
             }
             _ => std::thread::yield_now(),
         }
     }
-    panic!("the watch has named nobody");
+    panic!("the watchdog has reported no stall");
 }
 
 #[test]
-fn a_handler_that_occupies_its_thread_is_named_while_it_does() {
+fn a_handler_that_blocks_its_thread_is_reported_while_it_runs() {
     let system = real(1);
     let (probe, _) = probe(&system, "/probe/1", on(Thread::Worker(0)));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, _: &mut gantry_runtime::Context<Probe>| {
         // Blocks until the test has seen the report. Without a report, the test times out first.
-        let _let_go = released.recv_timeout(PATIENCE * 2);
+        let _released = released.recv_timeout(PATIENCE * 2);
     };
-    probe.act(block).expect("room");
+    probe.act(block).expect("not full");
     assert_eq!(named(&mut events), ("/probe/1".to_owned(), "closure"));
     let [info] = system.actors().try_into().expect("one actor");
     assert_eq!(info.stalls, 1);
-    let stall = info.last_stall.expect("it was named");
+    let stall = info.last_stall.expect("the stall was reported");
     assert_eq!((stall.during, stall.is_over), ("closure", false));
     assert!(stall.took >= STUCK_AFTER && stall.since.elapsed() >= STUCK_AFTER, "{stall:?}");
     assert_eq!(info.busy.map(|(name, took)| (name, took >= STUCK_AFTER)), Some(("closure", true)));
     release.send(()).expect("it still blocks");
     // The watchdog notices the end only at its next poll.
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + PATIENCE;
     let over = loop {
         let [info] = system.actors().try_into().expect("one actor");
         match info.last_stall.expect("it is remembered") {
             stall if stall.is_over => break (info.stalls, stall.during, stall.since),
-            _ => assert!(tokio::time::Instant::now() < until, "the watch does not see its end"),
+            _ => assert!(tokio::time::Instant::now() < deadline, "the end was not reported"),
         }
         std::thread::yield_now();
     };
@@ -243,18 +247,18 @@ fn a_handler_that_occupies_its_thread_is_named_while_it_does() {
 }
 
 #[test]
-fn a_poll_of_a_future_that_occupies_its_thread_is_named_too() {
+fn a_future_that_blocks_its_thread_is_reported() {
     let system = real(1);
     let (probe, _) = probe(&system, "/probe/1", on(Thread::Control));
     let mut events = system.events();
     let (release, released) = mpsc::channel::<()>();
     let block = move |_: &mut Probe, ctx: &mut gantry_runtime::Context<Probe>| {
         let poll = async move {
-            let _let_go = released.recv_timeout(PATIENCE * 2);
+            let _released = released.recv_timeout(PATIENCE * 2);
         };
         ctx.spawn_then(poll, |_, (), _| {});
     };
-    probe.act(block).expect("room");
+    probe.act(block).expect("not full");
     assert_eq!(named(&mut events), ("/probe/1".to_owned(), "then"));
     release.send(()).expect("it still blocks");
 }

@@ -27,16 +27,16 @@ fn broken(text: &str) -> Break {
 /// Starts two nodes. Node 2 routes every path to node 1.
 fn two() -> (Loopback, System, System) {
     let net = Loopback::default();
-    let one = system_on(Platform::simulated(1), 1);
-    let two = system_on(Platform::simulated(2), 2);
-    net.join(&one, Role::Candidate);
-    net.join(&two, Role::Candidate);
-    two.set_router(Arc::new(Always(node_id(1))));
-    (net, one, two)
+    let node1 = system_on(Platform::simulated(1), 1);
+    let node2 = system_on(Platform::simulated(2), 2);
+    net.join(&node1, Role::Candidate);
+    net.join(&node2, Role::Candidate);
+    node2.set_router(Arc::new(Always(node_id(1))));
+    (net, node1, node2)
 }
 
 #[test]
-fn a_watcher_hears_of_restart_escalation_and_stop() {
+fn a_watcher_is_notified_of_restart_escalation_and_stop() {
     simulate(async {
         let system = system();
         let supervision = Supervision { restarts_max: 1, ..Supervision::default() };
@@ -45,9 +45,9 @@ fn a_watcher_hears_of_restart_escalation_and_stop() {
         let (_probe_2, _) = probe(&system, "/probe/2", SpawnOptions::default());
         let mut watch_1 = system.watch(&path("/probe/1"));
         let mut watch_2 = system.watch(&path("/probe/2"));
-        probe_1.to::<Break>().tell(broken("a")).expect("room");
+        probe_1.to::<Break>().tell(broken("a")).expect("not full");
         assert_eq!(watch_1.next().await, Some(ActorEvent::Restarted));
-        probe_1.to::<Break>().tell(broken("b")).expect("room");
+        probe_1.to::<Break>().tell(broken("b")).expect("not full");
         assert_eq!(watch_1.next().await, Some(ActorEvent::Escalated { text: "b".into() }));
         system.stop(path("/probe/2"));
         let reason = "it was told to stop".into();
@@ -56,7 +56,7 @@ fn a_watcher_hears_of_restart_escalation_and_stop() {
 }
 
 #[test]
-fn watching_nobody_says_so_at_once() {
+fn watching_a_missing_actor_reports_stopped_immediately() {
     simulate(async {
         let mut watch = system().watch(&path("/probe/1"));
         let reason = "no actor at /probe/1".into();
@@ -65,17 +65,17 @@ fn watching_nobody_says_so_at_once() {
 }
 
 #[test]
-fn watching_makes_nobody_live() {
+fn watching_does_not_activate_an_actor() {
     simulate(async {
-        let (_net, one, two) = two();
-        one.set_activator("probe", |system, path| {
+        let (_net, node1, node2) = two();
+        node1.set_activator("probe", |system, path| {
             let _probe = probe(system, path.as_str(), SpawnOptions::default());
             Ok(())
         });
-        for watcher in [&one, &two] {
+        for watcher in [&node1, &node2] {
             let mut watch = watcher.watch(&path("/probe/1"));
             tokio::time::sleep(SECOND).await;
-            assert!(!one.is_live(&path("/probe/1")));
+            assert!(!node1.is_live(&path("/probe/1")));
             let reason = "no actor at /probe/1".into();
             assert_eq!(watch.next().await, Some(ActorEvent::Stopped { reason }));
         }
@@ -85,51 +85,52 @@ fn watching_makes_nobody_live() {
 #[test]
 fn an_actor_on_another_node_is_watched_through_its_runtime() {
     simulate(async {
-        let (_net, one, two) = two();
-        let (probe, _) = probe(&one, "/probe/1", SpawnOptions::default());
-        let mut watch = two.watch(&path("/probe/1"));
+        let (_net, node1, node2) = two();
+        let (probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
+        let mut watch = node2.watch(&path("/probe/1"));
         tokio::time::sleep(SECOND).await;
-        probe.to::<Break>().tell(broken("a")).expect("room");
+        probe.to::<Break>().tell(broken("a")).expect("not full");
         assert_eq!(watch.next().await, Some(ActorEvent::Restarted));
-        one.stop(path("/probe/1"));
+        node1.stop(path("/probe/1"));
         let reason = "it was told to stop".into();
         assert_eq!(watch.next().await, Some(ActorEvent::Stopped { reason }));
-        let mut late = two.watch(&path("/probe/1"));
+        let mut late = node2.watch(&path("/probe/1"));
         let reason = "no actor at /probe/1".into();
         assert_eq!(late.next().await, Some(ActorEvent::Stopped { reason }));
     });
 }
 
 #[test]
-fn the_end_of_a_node_reaches_its_watchers_with_how_sure_it_is() {
+fn a_node_failure_reaches_watchers_with_its_certainty() {
     simulate(async {
-        let (net, one, two) = two();
-        let (_probe, _) = probe(&one, "/probe/1", SpawnOptions::default());
-        let mut watch = two.watch(&path("/probe/1"));
-        let mut nodes = two.watch_nodes();
+        let (net, node1, node2) = two();
+        let (_probe, _) = probe(&node1, "/probe/1", SpawnOptions::default());
+        let mut watch = node2.watch(&path("/probe/1"));
+        let mut nodes = node2.watch_nodes();
         tokio::time::sleep(SECOND).await;
         net.down(node_id(1), Certainty::Silent);
         let silent = ActorEvent::NodeDown { certainty: NodeCertainty::Silent };
         assert_eq!(watch.next().await, Some(silent));
-        two.node_fenced(node_id(1), BootId(Uuid::from_u128(1)), "power is off");
+        node2.node_fenced(node_id(1), BootId(Uuid::from_u128(1)), "power is off");
         let fenced = ActorEvent::NodeDown { certainty: NodeCertainty::Fenced };
         assert_eq!(watch.next().await, Some(fenced));
-        let told = [nodes.recv().await, nodes.recv().await].map(|event| match event {
+        let changes = [nodes.recv().await, nodes.recv().await].map(|event| match event {
             Ok(PeerEvent::Down { node, certainty, .. }) => (node, certainty),
             other => panic!("{other:?}"),
         });
-        let expected = [Certainty::Silent, Certainty::Fenced].map(|c| (node_id(1), c));
-        assert_eq!(told, expected);
+        let expected =
+            [Certainty::Silent, Certainty::Fenced].map(|certainty| (node_id(1), certainty));
+        assert_eq!(changes, expected);
     });
 }
 
 #[test]
 fn a_node_that_cannot_be_asked_is_silent() {
     simulate(async {
-        let (net, _one, two) = two();
+        let (net, _node1, node2) = two();
         net.down(node_id(1), Certainty::Gone);
         tokio::time::sleep(SECOND).await;
-        let mut watch = two.watch(&path("/probe/1"));
+        let mut watch = node2.watch(&path("/probe/1"));
         let silent = ActorEvent::NodeDown { certainty: NodeCertainty::Silent };
         assert_eq!(watch.next().await, Some(silent));
     });
@@ -144,7 +145,7 @@ fn a_slow_watcher_learns_how_much_it_missed() {
         let (probe, _) = probe(&system, "/probe/1", options);
         let mut watch = system.watch(&path("/probe/1"));
         for _ in 0..gantry_runtime::WATCH_EVENTS_KEPT + 3 {
-            probe.to::<Break>().tell(broken("x")).expect("room");
+            probe.to::<Break>().tell(broken("x")).expect("not full");
         }
         let done = probe.to::<Note>().ask(note("x"), 3600 * SECOND).await;
         assert_eq!(done, Ok(1));

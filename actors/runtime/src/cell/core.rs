@@ -134,9 +134,9 @@ impl<A: Actor> Core<A> {
     /// Runs until the actor is idle or must yield. Returns `Ready` when the actor has ended.
     pub(crate) fn poll(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         self.occupy(NameId::BETWEEN);
-        let polled = self.run(cx);
+        let result = self.run(cx);
         self.pulse.end();
-        polled
+        result
     }
 
     /// Tells the watchdog what the thread is about to run.
@@ -155,9 +155,9 @@ impl<A: Actor> Core<A> {
             };
             match next {
                 Next::Again => {}
-                Next::Sleep(asleep) => {
+                Next::Sleep(wait_state) => {
                     self.is_parked = false;
-                    if self.mailbox.park(asleep, cx.waker()) {
+                    if self.mailbox.park(wait_state, cx.waker()) {
                         return Poll::Pending;
                     }
                 }
@@ -166,8 +166,8 @@ impl<A: Actor> Core<A> {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Next::End(ending) => {
-                    self.end(ending);
+                Next::End(exit_reason) => {
+                    self.end(exit_reason);
                     return Poll::Ready(());
                 }
             }
@@ -180,8 +180,8 @@ impl<A: Actor> Core<A> {
             return None;
         }
         let Orders { stop, fail } = *self.mailbox.orders()?;
-        if let Some(why) = stop {
-            return Some(Next::End(Ending::Stopped(why)));
+        if let Some(reason) = stop {
+            return Some(Next::End(Ending::Stopped(reason)));
         }
         if let Some(text) = fail {
             return Some(self.fail("child", text));
@@ -209,8 +209,8 @@ impl<A: Actor> Core<A> {
         if let Some(next) = self.poll_hold(cx) {
             return next;
         }
-        let wants_letters = self.context.has_room();
-        if wants_letters && *turns_left > 0 {
+        let accepts_messages = self.context.has_room();
+        if accepts_messages && *turns_left > 0 {
             match self.fetch(cx) {
                 Fetched::Letters => {
                     *turns_left -= 1;
@@ -232,7 +232,7 @@ impl<A: Actor> Core<A> {
         if let Some(next) = self.poll_passivation(cx) {
             return next;
         }
-        Next::Sleep(if wants_letters { Asleep::ForMessages } else { Asleep::ForOrders })
+        Next::Sleep(if accepts_messages { Asleep::ForMessages } else { Asleep::ForOrders })
     }
 
     /// Whether only a message or a signal can wake the actor: it has no tasks or idle timer.
@@ -350,11 +350,11 @@ impl<A: Actor> Core<A> {
     fn make(&mut self, start: Start) -> Next {
         self.mailbox.facts.set_down(false);
         self.occupy(NameId::STARTED);
-        let made = match catch(&self.factory) {
+        let actor = match catch(&self.factory) {
             Ok(actor) => actor,
             Err(Panic { text }) => return self.fail("factory", text),
         };
-        self.phase = Phase::Up(made);
+        self.phase = Phase::Up(actor);
         self.context.enter(crate::delivery::Terms::PLAIN, Instant::now());
         self.clock.forget();
         let next = self.turn(NameId::STARTED, |actor, ctx| {
@@ -454,19 +454,19 @@ impl<A: Actor> Core<A> {
     }
 
     /// Closes the mailbox, answers all pending asks and unregisters the actor.
-    fn end(&mut self, how: Ending) {
-        let why = how.to_string();
-        let queued = self.mailbox.close(&why);
+    fn end(&mut self, exit_reason: Ending) {
+        let reason = exit_reason.to_string();
+        let queued = self.mailbox.close(&reason);
         self.run_stopping();
-        self.drop_actor(&format!("the actor ended: {why}"));
-        self.discard(queued, &why);
-        self.system.actor_ended(&self.mailbox.facts, how, self.supervision().escalation);
+        self.drop_actor(&format!("the actor ended: {reason}"));
+        self.discard(queued, &reason);
+        self.system.actor_ended(&self.mailbox.facts, exit_reason, self.supervision().escalation);
     }
 
     /// Drops the entries that will never start, which answers their askers.
-    fn discard(&mut self, queued: Batch<A>, why: &str) {
+    fn discard(&mut self, queued: Batch<A>, stop_reason: &str) {
         drop(self.mailbox.orders());
-        let reason = format!("the actor stopped before its turn: {why}");
+        let reason = format!("the actor stopped before its turn: {stop_reason}");
         for Queued { cost_bytes, letter, .. } in
             std::mem::replace(&mut self.batch, Batch::new()).into_iter().chain(queued)
         {
@@ -485,12 +485,12 @@ impl<A: Actor> Drop for Core<A> {
         if matches!(self.phase, Phase::Ended) && self.mailbox.is_closed() {
             return;
         }
-        let how = Ending::Stopped("its thread ended".into());
-        let why = how.to_string();
-        let queued = self.mailbox.close(&why);
-        self.drop_actor(&why);
-        self.discard(queued, &why);
-        self.system.actor_ended(&self.mailbox.facts, how, self.supervision().escalation);
+        let exit_reason = Ending::Stopped("its thread ended".into());
+        let reason = exit_reason.to_string();
+        let queued = self.mailbox.close(&reason);
+        self.drop_actor(&reason);
+        self.discard(queued, &reason);
+        self.system.actor_ended(&self.mailbox.facts, exit_reason, self.supervision().escalation);
     }
 }
 

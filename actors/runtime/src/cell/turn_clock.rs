@@ -62,8 +62,8 @@ impl TurnClock {
 
     /// Like [`TurnClock::forget`], but keeps a reading from the current tick if turns are short.
     pub(crate) fn resume(&mut self) {
-        let kept = self.read.filter(|reading| self.is_patient() && self.is_of_this_tick(reading));
-        self.read = kept.map(|reading| Reading { is_old: true, turns: 0, ..reading });
+        let usable = self.read.filter(|reading| self.is_patient() && self.is_of_this_tick(reading));
+        self.read = usable.map(|reading| Reading { is_old: true, turns: 0, ..reading });
     }
 
     /// Whether turns are so short that groups have reached their maximum size.
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_turn_among_short_ones_is_not_made_less() {
+    async fn a_long_turn_among_short_ones_is_not_averaged_away() {
         let mut clock = TurnClock::new(Pace::Simulated);
         warm_up(&mut clock).await;
         let recorded = burst(&mut clock, &[10, 30_000, 10, 10, 10, 10, 10, 10, 9]).await;
@@ -207,12 +207,12 @@ mod tests {
         let start = clock.now();
         tokio::time::advance(Duration::from_secs(1)).await;
         clock.end_turn(false);
-        assert_eq!(clock.now(), start, "the group goes on");
+        assert_eq!(clock.now(), start, "the group has not ended");
         assert_eq!(clock.fresh(), start + Duration::from_secs(1));
     }
 
     #[test]
-    fn a_long_turn_after_unmeasured_ones_is_told_but_for_a_tick() {
+    fn a_long_turn_after_unmeasured_turns_is_accurate_to_one_tick() {
         let mut clock = TurnClock::new(Pace::Real);
         let mut measured_ns = 1;
         while measured_ns > 0 {

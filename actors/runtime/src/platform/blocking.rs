@@ -187,7 +187,7 @@ impl Pools {
 
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        simulated: Option<&Random>,
+        simulated_rng: Option<&Random>,
         ticket: Ticket<'_>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
@@ -199,24 +199,24 @@ impl Pools {
         if pool.places.available_permits() == 0 && waiting >= limits.waiting {
             return Err(BlockingError::Busy { name, class, waiting });
         }
-        let place = tokio::time::timeout_at(until, pool.places.clone().acquire_owned()).await;
-        let Ok(Ok(place)) = place else { return Err(BlockingError::NotStarted { name, class }) };
+        let permit = tokio::time::timeout_at(until, pool.places.clone().acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else { return Err(BlockingError::NotStarted { name, class }) };
         drop(waiter);
-        let watch = self.watchdog.watch(name, who, limits.slow);
+        let guard = self.watchdog.watch(name, who, limits.slow);
         let Some(runtime) = &self.runtime else {
             let latency_us = limits.latency_max.as_micros() as u64;
-            let latency = simulated.map_or(0, |random| random.below(latency_us));
+            let latency = simulated_rng.map_or(0, |random| random.below(latency_us));
             tokio::time::sleep(Duration::from_micros(latency)).await;
             let result = catch(work);
-            drop((watch, place));
+            drop((guard, permit));
             return result.map_err(|Panic { text }| BlockingError::Panicked { name, text });
         };
-        let done = runtime.handle().spawn_blocking(move || {
+        let task = runtime.handle().spawn_blocking(move || {
             // The work holds the permit, because the thread stays busy even if the caller gives up.
-            let _held = (watch, place);
+            let _held = (guard, permit);
             catch(work)
         });
-        match done.await {
+        match task.await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(Panic { text })) => Err(BlockingError::Panicked { name, text }),
             Err(_) => Err(BlockingError::Ended { name }),
@@ -247,8 +247,8 @@ struct Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let mut at_work = self.watchdog.at_work.lock().unwrap_or_else(PoisonError::into_inner);
-        let _done = at_work.remove(&self.number);
+        let mut running = self.watchdog.at_work.lock().unwrap_or_else(PoisonError::into_inner);
+        let _finished = running.remove(&self.number);
     }
 }
 
@@ -264,17 +264,22 @@ impl Watchdog {
     /// Logs a warning for each piece of work that is due for one, and returns their number.
     pub(super) fn look(&self) -> usize {
         let mut n_slow = 0;
-        let mut at_work = self.at_work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.at_work.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        for work in at_work.values_mut() {
+        for work in running.values_mut() {
             let took = now.saturating_duration_since(work.since);
             if took >= work.warn_after {
                 n_slow += 1;
                 work.warn_after *= 2;
                 let name = work.name;
-                let who = work.who.as_str();
+                let caller = work.who.as_str();
                 let took_ms = took.as_millis() as u64;
-                tracing::warn!(name, actor = who, took_ms, "blocking work is taking a long time");
+                tracing::warn!(
+                    name,
+                    actor = caller,
+                    took_ms,
+                    "blocking work is taking a long time"
+                );
             }
         }
         n_slow
@@ -288,15 +293,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_watchdog_warns_once_per_doubling() {
         let watchdog = Arc::new(Watchdog::default());
-        let watch = watchdog.watch("fsync", "/store", Duration::from_secs(5));
+        let guard = watchdog.watch("fsync", "/store", Duration::from_secs(5));
         tokio::time::advance(Duration::from_secs(4)).await;
         assert_eq!(watchdog.look(), 0);
         tokio::time::advance(Duration::from_secs(2)).await;
         assert_eq!(watchdog.look(), 1);
-        assert_eq!(watchdog.look(), 0, "said already");
+        assert_eq!(watchdog.look(), 0, "already reported");
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(watchdog.look(), 1);
-        drop(watch);
+        drop(guard);
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(watchdog.look(), 0);
     }

@@ -42,13 +42,13 @@ impl Clock {
     /// Returns the wall time in microseconds since the Unix epoch. It may jump in both directions.
     #[must_use]
     pub fn wall_us(&self) -> i64 {
-        let right = match &self.source {
+        let true_time_us = match &self.source {
             Source::Real => real_wall_us(),
             Source::Simulated { start } => {
                 SIM_WALL_START_US + saturating_us(Instant::now().saturating_duration_since(*start))
             }
         };
-        right.saturating_add(self.wall_offset_us.load(Ordering::Relaxed))
+        true_time_us.saturating_add(self.wall_offset_us.load(Ordering::Relaxed))
     }
 
     /// Returns the wall time since the Unix epoch, or zero if the clock is set before it.

@@ -185,8 +185,11 @@ impl Platform {
         until: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, BlockingError> {
-        let simulated = self.is_simulated().then_some(&self.inner.random);
-        self.inner.pools.run(simulated, blocking::Ticket { class, name, who, until }, work).await
+        let simulated_rng = self.is_simulated().then_some(&self.inner.random);
+        self.inner
+            .pools
+            .run(simulated_rng, blocking::Ticket { class, name, who, until }, work)
+            .await
     }
 
     /// Stops the threads of a real platform. Remaining actors are dropped, and their pending asks

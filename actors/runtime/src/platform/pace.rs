@@ -61,7 +61,7 @@ impl Pace {
     fn about_now(self) -> Instant {
         let Some(tick) = self.tick() else { return Instant::now() };
         match LAST.get() {
-            Some((then, at)) if then == tick => at,
+            Some((last_tick, at)) if last_tick == tick => at,
             _ => {
                 let at = Instant::now();
                 LAST.set(Some((tick, at)));
@@ -75,8 +75,8 @@ impl Pace {
 pub(crate) fn tick_length() -> Duration {
     static LENGTH: OnceLock<Duration> = OnceLock::new();
     *LENGTH.get_or_init(|| {
-        let said = clock_getres(ClockId::CLOCK_MONOTONIC_COARSE);
-        said.map_or(TICK_MAX, |tick| Duration::from(tick).max(SHORTEST_SEEN))
+        let resolution = clock_getres(ClockId::CLOCK_MONOTONIC_COARSE);
+        resolution.map_or(TICK_MAX, |tick| Duration::from(tick).max(SHORTEST_SEEN))
     })
 }
 
@@ -89,28 +89,28 @@ mod tests {
     #[test]
     fn a_long_wait_never_begins_in_an_earlier_tick() {
         for _ in 0..20 {
-            let _former = Pace::Real.start_of_wait(COARSE_FROM);
-            let in_former = Instant::now();
-            let former = Pace::Real.tick();
-            let until = in_former + Duration::from_secs(20);
-            while Pace::Real.tick() == former {
-                assert!(Instant::now() < until, "the timer does not tick");
+            let _cached = Pace::Real.start_of_wait(COARSE_FROM);
+            let before = Instant::now();
+            let first_tick = Pace::Real.tick();
+            let deadline = before + Duration::from_secs(20);
+            while Pace::Real.tick() == first_tick {
+                assert!(Instant::now() < deadline, "the timer does not tick");
                 std::hint::spin_loop();
             }
             let start = Pace::Real.start_of_wait(COARSE_FROM);
-            assert!(start >= in_former && start <= Instant::now());
+            assert!(start >= before && start <= Instant::now());
         }
     }
 
     #[test]
     fn short_waits_begin_now() {
-        let _former = Pace::Real.start_of_wait(COARSE_FROM);
+        let _cached = Pace::Real.start_of_wait(COARSE_FROM);
         let before = Instant::now();
         assert!(Pace::Real.start_of_wait(COARSE_FROM / 2) >= before);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn simulated_time_knows_no_ticks() {
+    async fn simulated_time_has_no_ticks() {
         let before = Pace::Simulated.start_of_wait(COARSE_FROM);
         tokio::time::advance(Duration::from_micros(1)).await;
         let after = Pace::Simulated.start_of_wait(COARSE_FROM);

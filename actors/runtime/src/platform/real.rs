@@ -103,32 +103,33 @@ impl Platform {
         if workers > WORKERS_MAX {
             return Err(PlatformError::TooManyWorkers { workers });
         }
-        let (tell, started) = mpsc::channel();
+        let (started_tx, started_rx) = mpsc::channel();
         let thread = std::thread::Builder::new().name(name.clone());
         let control = thread
             .spawn({
                 let name = name.clone();
-                move || control_thread(&name, workers, &tell)
+                move || control_thread(&name, workers, &started_tx)
             })
             .map_err(|source| PlatformError::Thread { name: name.clone(), source })?;
         let Started { system, network, control: control_arbiter, workers } =
-            started.recv().unwrap_or_else(|_| {
+            started_rx.recv().unwrap_or_else(|_| {
                 let source = std::io::Error::other("the thread ended while it started");
                 Err(PlatformError::EventLoop { name, source })
             })?;
-        let lane = |arbiter| Lane::new(LaneWay::Arbiter(arbiter));
-        let control_lane = lane(control_arbiter);
-        let workers: Vec<Lane> = workers.into_iter().map(lane).collect();
-        let lanes = std::iter::once(&control_lane).chain(&workers);
-        let pulses = lanes.map(|lane| lane.pulse().clone()).collect();
+        let executor = |arbiter| Lane::new(LaneWay::Arbiter(arbiter));
+        let control_executor = executor(control_arbiter);
+        let workers: Vec<Lane> = workers.into_iter().map(executor).collect();
+        let executors = std::iter::once(&control_executor).chain(&workers);
+        let pulses = executors.map(|executor| executor.pulse().clone()).collect();
         let pools = Pools::real()?;
         let listeners = Arc::new(Listeners::default());
-        let overseer =
+        let watchdog =
             Overseer { pulses, blocking: pools.watchdog(), listeners: listeners.clone() };
-        let watch = overseer.start()?;
-        let threads = RealThreads { system, control: Some(control), network, _watch: watch };
+        let watchdog_guard = watchdog.start()?;
+        let threads =
+            RealThreads { system, control: Some(control), network, _watch: watchdog_guard };
         let inner = Inner {
-            control: control_lane,
+            control: control_executor,
             workers,
             clock: Clock::real(),
             random: Random::Real,
@@ -149,13 +150,13 @@ fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
 fn control_thread(
     name: &str,
     n_workers: usize,
-    tell: &mpsc::Sender<Result<Started, PlatformError>>,
+    started_tx: &mpsc::Sender<Result<Started, PlatformError>>,
 ) {
     let runtime = match event_loop() {
         Ok(runtime) => runtime,
         Err(source) => {
             let error = PlatformError::EventLoop { name: name.to_owned(), source };
-            return drop(tell.send(Err(error)));
+            return drop(started_tx.send(Err(error)));
         }
     };
     let network = runtime.handle().clone();
@@ -168,7 +169,7 @@ fn control_thread(
         .map(|workers| Started { control: system.arbiter().clone(), system, network, workers })
         .map_err(|source| PlatformError::Thread { name: "worker".into(), source });
     let failed = started.is_err();
-    if tell.send(started).is_err() || failed {
+    if started_tx.send(started).is_err() || failed {
         return;
     }
     if let Err(error) = runner.run() {

@@ -34,10 +34,10 @@ impl NodeGate {
         self.state.load(Ordering::Acquire) == CRASHED
     }
 
-    fn set(&self, to: u8) {
+    fn set(&self, new_state: u8) {
         // A crash is permanent.
-        let from_any = |state| (state != CRASHED).then_some(to);
-        let changed = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, from_any);
+        let unless_crashed = |state| (state != CRASHED).then_some(new_state);
+        let changed = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, unless_crashed);
         let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).take();
         if changed.is_ok()
             && let Some(waker) = waker

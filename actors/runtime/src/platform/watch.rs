@@ -80,9 +80,9 @@ impl<F: Future + Unpin> Future for Pulsing<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.pulse.begin(0, self.name);
-        let polled = Pin::new(&mut self.future).poll(cx);
+        let result = Pin::new(&mut self.future).poll(cx);
         self.pulse.end();
-        polled
+        result
     }
 }
 
@@ -149,31 +149,31 @@ struct Judge(Vec<Seen>);
 impl Judge {
     fn new(n_threads: usize, now: Instant) -> Self {
         let idle = Reading { doing: 0, turn: 0 };
-        let seen = || Seen { reading: idle, since: now, name_after: STUCK_AFTER };
-        Self((0..n_threads).map(|_| seen()).collect())
+        let state = || Seen { reading: idle, since: now, name_after: STUCK_AFTER };
+        Self((0..n_threads).map(|_| state()).collect())
     }
 
     /// Whether a reported stall is still going on.
     fn is_any_stuck(&self) -> bool {
-        self.0.iter().any(|seen| seen.name_after > STUCK_AFTER)
+        self.0.iter().any(|state| state.name_after > STUCK_AFTER)
     }
 
     /// Takes a new heartbeat sample of `thread` and returns a report if one is due.
     fn look(&mut self, thread: usize, reading: Reading, now: Instant) -> Option<Stuck> {
-        let seen = self.0.get_mut(thread)?;
-        let took = now.saturating_duration_since(seen.since);
-        if reading != seen.reading {
-            let was_named = seen.name_after > STUCK_AFTER;
+        let state = self.0.get_mut(thread)?;
+        let took = now.saturating_duration_since(state.since);
+        if reading != state.reading {
+            let was_reported = state.name_after > STUCK_AFTER;
             let before =
-                std::mem::replace(seen, Seen { reading, since: now, name_after: STUCK_AFTER });
-            return was_named.then(|| before.stuck(took, Word::Over));
+                std::mem::replace(state, Seen { reading, since: now, name_after: STUCK_AFTER });
+            return was_reported.then(|| before.stuck(took, Word::Over));
         }
-        if reading.doing == 0 || took < seen.name_after {
+        if reading.doing == 0 || took < state.name_after {
             return None;
         }
-        let word = if seen.name_after > STUCK_AFTER { Word::Again } else { Word::First };
-        seen.name_after *= 2;
-        Some(seen.stuck(took, word))
+        let phase = if state.name_after > STUCK_AFTER { Word::Again } else { Word::First };
+        state.name_after *= 2;
+        Some(state.stuck(took, phase))
     }
 }
 
@@ -182,10 +182,10 @@ impl Judge {
 struct Round(BTreeMap<u64, u64>);
 
 impl Round {
-    fn look(&mut self, due: BTreeMap<u64, u64>) -> Vec<u64> {
-        let before = std::mem::replace(&mut self.0, due);
-        let forgotten = self.0.iter().filter(|(actor, started)| before.get(actor) == Some(started));
-        forgotten.map(|(actor, _)| *actor).collect()
+    fn look(&mut self, runnable: BTreeMap<u64, u64>) -> Vec<u64> {
+        let before = std::mem::replace(&mut self.0, runnable);
+        let stalled = self.0.iter().filter(|(actor, started)| before.get(actor) == Some(started));
+        stalled.map(|(actor, _)| *actor).collect()
     }
 }
 
@@ -205,30 +205,33 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) fn add(&self, listener: Weak<dyn StuckListener>) {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, known| known.strong_count() > 0);
-        all.insert(self.next.fetch_add(1, Ordering::Relaxed), listener);
+        let mut listeners = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        listeners.retain(|_, listener| listener.strong_count() > 0);
+        listeners.insert(self.next.fetch_add(1, Ordering::Relaxed), listener);
     }
 
     fn all(&self) -> Vec<Arc<dyn StuckListener>> {
-        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-        all.values().filter_map(Weak::upgrade).collect()
+        let listeners = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        listeners.values().filter_map(Weak::upgrade).collect()
     }
 
-    fn tell(&self, stuck: Stuck) {
-        let known = self.all().iter().any(|listener| listener.stuck(stuck));
-        if !known {
-            let Stuck { during, took, word, .. } = stuck;
+    fn tell(&self, report: Stuck) {
+        let is_actor = self.all().iter().any(|listener| listener.stuck(report));
+        if !is_actor {
+            let Stuck { during, took, word, .. } = report;
             let took_ms = took.as_millis() as u64;
             let is_over = word == Word::Over;
             tracing::warn!(during, took_ms, is_over, "a task is blocking a thread");
         }
     }
 
-    fn rouse_forgotten(&self, round: &mut Round) {
-        let all = self.all();
-        for actor in round.look(all.iter().flat_map(|listener| listener.due()).collect()) {
-            all.iter().for_each(|listener| listener.rouse(actor));
+    fn rouse_forgotten(&self, detector: &mut Round) {
+        let listeners = self.all();
+        let runnable = listeners.iter().flat_map(|listener| listener.due()).collect();
+        for actor in detector.look(runnable) {
+            for listener in &listeners {
+                listener.rouse(actor);
+            }
         }
     }
 }
@@ -236,36 +239,36 @@ impl Listeners {
 impl Overseer {
     /// Starts the watchdog thread, which exits when the returned sender is dropped.
     pub(super) fn start(self) -> Result<mpsc::Sender<()>, PlatformError> {
-        let (alive, gone) = mpsc::channel();
+        let (stop_tx, stop_rx) = mpsc::channel();
         let thread = std::thread::Builder::new().name(WATCH_THREAD.into());
-        let started = thread.spawn(move || self.run(&gone));
+        let started = thread.spawn(move || self.run(&stop_rx));
         drop(
             started
                 .map_err(|source| PlatformError::Thread { name: WATCH_THREAD.into(), source })?,
         );
-        Ok(alive)
+        Ok(stop_tx)
     }
 
-    fn run(self, gone: &mpsc::Receiver<()>) {
-        let mut judge = Judge::new(self.pulses.len(), Instant::now());
-        let mut round = Round::default();
-        let mut looks = 0;
-        while gone.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+    fn run(self, stop_rx: &mpsc::Receiver<()>) {
+        let mut stalls = Judge::new(self.pulses.len(), Instant::now());
+        let mut lost_wakeups = Round::default();
+        let mut n_polls = 0;
+        while stop_rx.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
             let now = Instant::now();
-            for (thread, pulse) in self.pulses.iter().enumerate() {
-                if let Some(stuck) = judge.look(thread, pulse.reading(), now) {
-                    self.listeners.tell(stuck);
+            for (thread, heartbeat) in self.pulses.iter().enumerate() {
+                if let Some(report) = stalls.look(thread, heartbeat.reading(), now) {
+                    self.listeners.tell(report);
                 }
             }
             self.blocking.look();
-            looks += 1;
-            if judge.is_any_stuck() {
+            n_polls += 1;
+            if stalls.is_any_stuck() {
                 // Actors on a stalled thread make no progress, but have not lost a wake-up.
-                round = Round::default();
-                looks = 0;
-            } else if looks >= LOOKS_PER_ROUND {
-                looks = 0;
-                self.listeners.rouse_forgotten(&mut round);
+                lost_wakeups = Round::default();
+                n_polls = 0;
+            } else if n_polls >= LOOKS_PER_ROUND {
+                n_polls = 0;
+                self.listeners.rouse_forgotten(&mut lost_wakeups);
             }
         }
     }
@@ -276,55 +279,55 @@ mod tests {
     use super::*;
     use crate::names::intern;
 
-    fn reading(pulse: &Pulse) -> Reading {
-        pulse.reading()
+    fn reading(heartbeat: &Pulse) -> Reading {
+        heartbeat.reading()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_long_turn_is_named_once_per_doubling_and_when_it_is_over() {
-        let pulse = Pulse::default();
+    async fn a_long_turn_is_reported_at_each_doubling_and_at_its_end() {
+        let heartbeat = Pulse::default();
         let start = Instant::now();
-        let mut judge = Judge::new(1, start);
-        pulse.begin(7, intern("watch-test"));
-        assert_eq!(judge.look(0, reading(&pulse), start), None);
+        let mut detector = Judge::new(1, start);
+        heartbeat.begin(7, intern("watch-test"));
+        assert_eq!(detector.look(0, reading(&heartbeat), start), None);
         let at = |n: u32| start + STUCK_AFTER * n;
         let during = "watch-test";
-        let named = Stuck { actor: 7, during, since: start, took: STUCK_AFTER, word: Word::First };
-        assert_eq!(judge.look(0, reading(&pulse), at(1)), Some(named));
-        assert_eq!(judge.look(0, reading(&pulse), at(1)), None, "said already");
-        let again = Stuck { took: STUCK_AFTER * 2, word: Word::Again, ..named };
-        assert_eq!(judge.look(0, reading(&pulse), at(2)), Some(again));
-        pulse.end();
-        let over = Stuck { took: STUCK_AFTER * 3, word: Word::Over, ..named };
-        assert_eq!(judge.look(0, reading(&pulse), at(3)), Some(over));
+        let first = Stuck { actor: 7, during, since: start, took: STUCK_AFTER, word: Word::First };
+        assert_eq!(detector.look(0, reading(&heartbeat), at(1)), Some(first));
+        assert_eq!(detector.look(0, reading(&heartbeat), at(1)), None, "already reported");
+        let again = Stuck { took: STUCK_AFTER * 2, word: Word::Again, ..first };
+        assert_eq!(detector.look(0, reading(&heartbeat), at(2)), Some(again));
+        heartbeat.end();
+        let over = Stuck { took: STUCK_AFTER * 3, word: Word::Over, ..first };
+        assert_eq!(detector.look(0, reading(&heartbeat), at(3)), Some(over));
     }
 
     #[tokio::test(start_paused = true)]
     async fn many_short_turns_of_one_actor_are_not_stuck() {
-        let pulse = Pulse::default();
+        let heartbeat = Pulse::default();
         let start = Instant::now();
-        let mut judge = Judge::new(1, start);
+        let mut detector = Judge::new(1, start);
         for n in 0..10 {
-            pulse.begin(7, intern("watch-test"));
-            assert_eq!(judge.look(0, reading(&pulse), start + STUCK_AFTER * n), None);
+            heartbeat.begin(7, intern("watch-test"));
+            assert_eq!(detector.look(0, reading(&heartbeat), start + STUCK_AFTER * n), None);
         }
     }
 
     #[test]
-    fn who_has_messages_and_starts_none_between_two_rounds_is_forgotten() {
-        let mut round = Round::default();
-        assert_eq!(round.look([(1, 5), (2, 5), (3, 5)].into()), []);
-        assert_eq!(round.look([(1, 5), (2, 6), (4, 5)].into()), [1]);
-        assert_eq!(round.look([(2, 7)].into()), []);
+    fn runnable_actor_without_progress_has_lost_a_wakeup() {
+        let mut detector = Round::default();
+        assert_eq!(detector.look([(1, 5), (2, 5), (3, 5)].into()), []);
+        assert_eq!(detector.look([(1, 5), (2, 6), (4, 5)].into()), [1]);
+        assert_eq!(detector.look([(2, 7)].into()), []);
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_thread_is_not_stuck() {
-        let pulse = Pulse::default();
+        let heartbeat = Pulse::default();
         let start = Instant::now();
-        let mut judge = Judge::new(1, start);
+        let mut detector = Judge::new(1, start);
         for n in 0..10 {
-            assert_eq!(judge.look(0, reading(&pulse), start + STUCK_AFTER * n), None);
+            assert_eq!(detector.look(0, reading(&heartbeat), start + STUCK_AFTER * n), None);
         }
     }
 }

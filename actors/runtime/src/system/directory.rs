@@ -22,17 +22,17 @@ pub(crate) trait Live: Send + Sync {
     /// See [`Mailbox::rouse`].
     fn rouse(&self);
     /// Signals the actor to stop after its current turn. Returns `false` if it has already stopped.
-    fn order_stop(&self, why: String) -> bool;
+    fn order_stop(&self, reason: String) -> bool;
     /// Signals an escalated failure of a child. Returns `false` if the actor has already stopped.
     fn order_fail(&self, text: String) -> bool;
-    fn close_if_empty(&self, why: &str) -> bool;
+    fn close_if_empty(&self, reason: &str) -> bool;
     fn access(&self, message: &str) -> Option<Access>;
-    fn tell(&self, message: &str, body: &[u8], terms: Terms) -> Result<(), Undelivered>;
+    fn tell(&self, message: &str, body: &[u8], headers: Terms) -> Result<(), Undelivered>;
     fn ask(
         &self,
         message: &str,
         body: &[u8],
-        terms: Terms,
+        headers: Terms,
         asker: &mut Asker,
     ) -> Result<(), Undelivered>;
     /// See [`Protocol::port`].
@@ -60,37 +60,37 @@ impl<A: Actor> Live for Mailbox<A> {
         Mailbox::rouse(self);
     }
 
-    fn order_stop(&self, why: String) -> bool {
-        self.order(|orders| {
-            orders.stop.get_or_insert(why);
+    fn order_stop(&self, reason: String) -> bool {
+        self.order(|signals| {
+            signals.stop.get_or_insert(reason);
         })
         .is_some()
     }
 
     fn order_fail(&self, text: String) -> bool {
-        self.order(|orders| orders.fail = Some(text)).is_some()
+        self.order(|signals| signals.fail = Some(text)).is_some()
     }
 
-    fn close_if_empty(&self, why: &str) -> bool {
-        Mailbox::close_if_empty(self, why)
+    fn close_if_empty(&self, reason: &str) -> bool {
+        Mailbox::close_if_empty(self, reason)
     }
 
     fn access(&self, message: &str) -> Option<Access> {
         self.protocol.access(message)
     }
 
-    fn tell(&self, message: &str, body: &[u8], terms: Terms) -> Result<(), Undelivered> {
-        Protocol::tell(self, message, body, terms)
+    fn tell(&self, message: &str, body: &[u8], headers: Terms) -> Result<(), Undelivered> {
+        Protocol::tell(self, message, body, headers)
     }
 
     fn ask(
         &self,
         message: &str,
         body: &[u8],
-        terms: Terms,
+        headers: Terms,
         asker: &mut Asker,
     ) -> Result<(), Undelivered> {
-        Protocol::ask(self, message, body, terms, asker)
+        Protocol::ask(self, message, body, headers, asker)
     }
 
     fn port(self: Arc<Self>, message: &str) -> Option<Box<dyn Any>> {
@@ -123,32 +123,32 @@ impl Directory {
     }
 
     /// Finds an actor by id. This is a linear search, meant for rare events.
-    pub(crate) fn by_order(&self, order: u64) -> Option<Arc<dyn Live>> {
-        self.actors.values().find(|live| live.facts().order == order).cloned()
+    pub(crate) fn by_order(&self, id: u64) -> Option<Arc<dyn Live>> {
+        self.actors.values().find(|actor| actor.facts().order == id).cloned()
     }
 
     /// Adds an actor. The caller must have checked that the path is free.
-    pub(crate) fn add(&mut self, live: Arc<dyn Live>) {
-        let facts = live.facts();
-        if let Some(parent) = &facts.parent {
+    pub(crate) fn add(&mut self, actor: Arc<dyn Live>) {
+        let metadata = actor.facts();
+        if let Some(parent) = &metadata.parent {
             let children = self.children.entry(parent.clone()).or_default();
-            children.insert(facts.order, live.clone());
+            children.insert(metadata.order, actor.clone());
         }
-        let path = facts.path.clone();
-        let former = self.actors.insert(path, live);
-        debug_assert!(former.is_none(), "two actors at one path");
+        let path = metadata.path.clone();
+        let previous = self.actors.insert(path, actor);
+        debug_assert!(previous.is_none(), "two actors at one path");
     }
 
     /// Removes the actor at `path`, unless another actor with a different id has replaced it.
-    pub(crate) fn remove(&mut self, path: &ActorPath, order: u64) {
-        let Some(live) = self.actors.get(path) else { return };
-        if live.facts().order != order {
+    pub(crate) fn remove(&mut self, path: &ActorPath, id: u64) {
+        let Some(actor) = self.actors.get(path) else { return };
+        if actor.facts().order != id {
             return;
         }
-        if let Some(parent) = &live.facts().parent
+        if let Some(parent) = &actor.facts().parent
             && let Some(children) = self.children.get_mut(parent)
         {
-            children.remove(&order);
+            children.remove(&id);
             if children.is_empty() {
                 self.children.remove(parent);
             }
@@ -163,6 +163,9 @@ impl Directory {
 
     /// Returns the children of `parent` in spawn order.
     pub(crate) fn children(&self, parent: &ActorPath) -> Vec<Arc<dyn Live>> {
-        self.children.get(parent).map(|c| c.values().cloned().collect()).unwrap_or_default()
+        self.children
+            .get(parent)
+            .map(|children| children.values().cloned().collect())
+            .unwrap_or_default()
     }
 }

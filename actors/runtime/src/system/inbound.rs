@@ -51,9 +51,9 @@ impl Dispatcher {
     fn way(&self, from: &Peer, mut envelope: Envelope) -> Result<(Way, Envelope), NotDelivered> {
         let role = effective_role(self.system.standing(&envelope.to, from), envelope.origin);
         match self.system.place(&envelope.to, Some(from))? {
-            Place::Live(live) => {
-                let terms = self.admit(live.as_ref(), from, role, &envelope)?;
-                Ok((Way::Deliver(live, terms), envelope))
+            Place::Live(actor) => {
+                let headers = self.admit(actor.as_ref(), from, role, &envelope)?;
+                Ok((Way::Deliver(actor, headers), envelope))
             }
             Place::Node(node) => {
                 if envelope.hops >= HOPS_MAX {
@@ -74,16 +74,17 @@ impl Dispatcher {
     /// Checks whether the sender may send this message. No other code authorizes deliveries.
     fn admit(
         &self,
-        live: &dyn Live,
+        actor: &dyn Live,
         from: &Peer,
         role: Role,
         envelope: &Envelope,
     ) -> Result<Terms, NotDelivered> {
-        let access = live.access(&envelope.message).ok_or_else(|| NotDelivered::NotUnderstood {
-            path: envelope.to.to_string(),
-            message: envelope.message.to_string(),
-            reason: "not in its protocol".into(),
-        })?;
+        let access =
+            actor.access(&envelope.message).ok_or_else(|| NotDelivered::NotUnderstood {
+                path: envelope.to.to_string(),
+                message: envelope.message.to_string(),
+                reason: "not in its protocol".into(),
+            })?;
         if access.is_for_this_machine() && from.local_user.is_none() {
             return Err(NotDelivered::Forbidden {
                 role: format!("{role} of another machine"),
@@ -101,12 +102,12 @@ impl Dispatcher {
         if bytes > bytes_max {
             return Err(NotDelivered::TooLarge { bytes, bytes_max });
         }
-        if let Some(why) = live.facts().other_incarnation(envelope.incarnation) {
-            return Err(why.outcome(&envelope.to));
+        if let Some(error) = actor.facts().other_incarnation(envelope.incarnation) {
+            return Err(error.outcome(&envelope.to));
         }
-        let left = Duration::from_millis(u64::from(envelope.deadline_ms));
+        let timeout = Duration::from_millis(u64::from(envelope.deadline_ms));
         Ok(Terms::remote(Delivery {
-            deadline: instant_after(self.system.platform().clock().now(), left),
+            deadline: instant_after(self.system.platform().clock().now(), timeout),
             trace: envelope.trace,
             fence: envelope.fence,
             request: envelope.request,
@@ -119,44 +120,44 @@ impl Dispatcher {
     /// Delivers with `send`. If the actor has just been passivated, activates it and retries once.
     fn deliver<T>(
         &self,
-        live: &Arc<dyn Live>,
-        terms: Terms,
+        actor: &Arc<dyn Live>,
+        headers: Terms,
         envelope: &Envelope,
         mut send: impl FnMut(&dyn Live, Terms) -> Result<T, Undelivered>,
     ) -> Result<T, NotDelivered> {
-        let again = terms.again();
-        let first = match send(live.as_ref(), terms) {
+        let retry_headers = headers.again();
+        let first_error = match send(actor.as_ref(), headers) {
             Ok(sent) => return Ok(sent),
-            Err(Undelivered::Because(why)) => return Err(why),
-            Err(Undelivered::Refused(why)) => why,
+            Err(Undelivered::Because(error)) => return Err(error),
+            Err(Undelivered::Refused(error)) => error,
         };
-        if !matches!(first, Refusal::Stopped(_)) {
-            return Err(first.outcome(&envelope.to));
+        if !matches!(first_error, Refusal::Stopped(_)) {
+            return Err(first_error.outcome(&envelope.to));
         }
-        let live = self.system.find_or_activate(&envelope.to)?;
-        send(live.as_ref(), again).map_err(|undelivered| match undelivered {
-            Undelivered::Because(why) => why,
-            Undelivered::Refused(why) => why.outcome(&envelope.to),
+        let actor = self.system.find_or_activate(&envelope.to)?;
+        send(actor.as_ref(), retry_headers).map_err(|undelivered| match undelivered {
+            Undelivered::Because(error) => error,
+            Undelivered::Refused(error) => error.outcome(&envelope.to),
         })
     }
 
-    fn rejected(&self, from: &Peer, to: &str, message: &str, why: &NotDelivered) {
+    fn rejected(&self, from: &Peer, to: &str, message: &str, reason: &NotDelivered) {
         let peer = from.node;
-        match why {
+        match reason {
             NotDelivered::Forbidden { .. } | NotDelivered::NotUnderstood { .. } => {
-                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-                let Some(n_refused) = refused.add() else { return };
-                drop(refused);
+                let mut throttle = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                let Some(n_refused) = throttle.add() else { return };
+                drop(throttle);
                 let role = from.role;
-                tracing::warn!(%peer, %role, to, message, %why, n_refused, "refused messages");
+                tracing::warn!(%peer, %role, to, message, %reason, n_refused, "refused messages");
             }
-            _ => tracing::debug!(%peer, to, message, %why, "did not deliver a message"),
+            _ => tracing::debug!(%peer, to, message, %reason, "did not deliver a message"),
         }
     }
 
     fn try_tell(&self, from: &Peer, envelope: Envelope) -> Result<(), NotDelivered> {
-        let (way, envelope) = self.way(from, envelope)?;
-        match way {
+        let (route, envelope) = self.way(from, envelope)?;
+        match route {
             // The target would reject it, but a tell has no reply, so the rejection would not be
             // counted here.
             Way::PassOn(_) if envelope.origin.is_some_and(|role| !role.may(Access::Read)) => {
@@ -166,9 +167,11 @@ impl Dispatcher {
                 })
             }
             Way::PassOn(node) => self.system.linked()?.tell(node, envelope),
-            Way::Deliver(live, terms) => self.deliver(&live, terms, &envelope, |live, terms| {
-                live.tell(&envelope.message, &envelope.body, terms)
-            }),
+            Way::Deliver(actor, headers) => {
+                self.deliver(&actor, headers, &envelope, |actor, headers| {
+                    actor.tell(&envelope.message, &envelope.body, headers)
+                })
+            }
         }
     }
 
@@ -178,22 +181,24 @@ impl Dispatcher {
         envelope: Envelope,
         asker: &mut Asker,
     ) -> Result<(), NotDelivered> {
-        let (way, envelope) = self.way(from, envelope)?;
-        match way {
+        let (route, envelope) = self.way(from, envelope)?;
+        match route {
             Way::PassOn(node) => {
                 let path = envelope.to.clone();
-                let passed_on = self.system.linked()?.ask(node, envelope);
+                let forwarded = self.system.linked()?.ask(node, envelope);
                 if let Some(answer) = asker.answer.take() {
                     let system = self.system.clone();
                     let from = Some(from.clone());
-                    let left = async move { system.has_left(node, path, from).await };
-                    self.pass_on(passed_on, left, answer);
+                    let moved = async move { system.has_left(node, path, from).await };
+                    self.pass_on(forwarded, moved, answer);
                 }
                 Ok(())
             }
-            Way::Deliver(live, terms) => self.deliver(&live, terms, &envelope, |live, terms| {
-                live.ask(&envelope.message, &envelope.body, terms, asker)
-            }),
+            Way::Deliver(actor, headers) => {
+                self.deliver(&actor, headers, &envelope, |actor, headers| {
+                    actor.ask(&envelope.message, &envelope.body, headers, asker)
+                })
+            }
         }
     }
 
@@ -201,17 +206,17 @@ impl Dispatcher {
     /// node first. The ask counts as started, because this node cannot tell whether it has.
     fn pass_on(
         &self,
-        passed_on: BoxFuture<'static, Result<Bytes, AskError>>,
-        left: impl Future<Output = ()> + Send + 'static,
+        forwarded: BoxFuture<'static, Result<Bytes, AskError>>,
+        moved: impl Future<Output = ()> + Send + 'static,
         answer: Answer,
     ) {
         let gate = self.system.platform().gate();
-        let _begun = answer.begin();
+        let _started = answer.begin();
         self.system.spawn_task(async move {
             let result = tokio::select! {
                 biased;
-                result = passed_on => result,
-                () = left => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
+                result = forwarded => result,
+                () = moved => Err(AskError::Unknown("the receiver lives elsewhere now".into())),
             };
             if gate.is_some_and(|gate| gate.is_crashed()) {
                 answer.silence()
@@ -230,10 +235,10 @@ impl Dispatcher {
     ) -> Result<T, NotDelivered> {
         let path = envelope.to.clone();
         let message = envelope.message.clone();
-        f(envelope).inspect_err(|why| {
-            self.rejected(from, path.as_str(), &message, why);
+        f(envelope).inspect_err(|error| {
+            self.rejected(from, path.as_str(), &message, error);
             let message = message.to_string();
-            let reason = why.to_string();
+            let reason = error.to_string();
             self.system.reject(SystemEvent::Rejected { from: from.node, path, message, reason });
         })
     }
@@ -247,9 +252,10 @@ impl Inbound for Dispatcher {
     fn ask(&self, from: &Peer, envelope: Envelope, answer: Answer) {
         let gate = self.system.platform().gate();
         let mut asker = Asker { answer: Some(answer), gate };
-        let heard = self.heard(from, envelope, |envelope| self.try_ask(from, envelope, &mut asker));
-        if let (Err(why), Some(answer)) = (heard, asker.answer) {
-            answer.refuse(why);
+        let deliver = |envelope| self.try_ask(from, envelope, &mut asker);
+        let result = self.heard(from, envelope, deliver);
+        if let (Err(error), Some(answer)) = (result, asker.answer) {
+            answer.refuse(error);
         }
     }
 }
@@ -259,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_speak_for_others_and_never_beyond_their_own_rights() {
+    fn only_nodes_can_forward_and_forwarding_never_adds_permissions() {
         use Role::{Admin, Candidate, Joiner, Node, Reader};
         let cases = [
             (Candidate, None, Candidate),

@@ -57,7 +57,7 @@ pub enum Ending {
 impl std::fmt::Display for Ending {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Stopped(why) => f.write_str(why),
+            Self::Stopped(reason) => f.write_str(reason),
             Self::Passivated => f.write_str("passivated"),
             Self::GaveUp { text } => write!(f, "it failed too often, last: {text}"),
         }
@@ -79,40 +79,40 @@ impl Inner {
     }
 
     /// Records and reports that an actor is blocking its thread, or has stopped doing so.
-    fn actor_stuck(&self, facts: &Facts, stuck: Stuck) {
-        let Stuck { during, since, took, word, .. } = stuck;
-        let path = facts.path.as_str();
+    fn actor_stuck(&self, metadata: &Facts, report: Stuck) {
+        let Stuck { during, since, took, word, .. } = report;
+        let path = metadata.path.as_str();
         let took_ms = took.as_millis() as u64;
         let is_over = word == Word::Over;
-        facts.flight.note_stall(Stall { during, since, took, is_over }, word == Word::First);
+        metadata.flight.note_stall(Stall { during, since, took, is_over }, word == Word::First);
         if is_over {
             tracing::info!(path, during, took_ms, "an actor is no longer blocking its thread");
             return;
         }
         tracing::warn!(path, during, took_ms, "an actor is blocking its thread");
-        self.say(SystemEvent::Stuck { path: facts.path.clone(), during, took });
+        self.say(SystemEvent::Stuck { path: metadata.path.clone(), during, took });
     }
 }
 
 impl StuckListener for Inner {
-    fn stuck(&self, stuck: Stuck) -> bool {
-        let Some(live) = self.read_directory().by_order(stuck.actor) else { return false };
-        self.actor_stuck(live.facts(), stuck);
+    fn stuck(&self, report: Stuck) -> bool {
+        let Some(actor) = self.read_directory().by_order(report.actor) else { return false };
+        self.actor_stuck(actor.facts(), report);
         true
     }
 
     fn due(&self) -> BTreeMap<u64, u64> {
         let directory = self.read_directory();
-        let due = |live: &Arc<dyn Live>| Some((live.facts().order, live.due()?));
-        directory.all().filter_map(due).collect()
+        let progress = |actor: &Arc<dyn Live>| Some((actor.facts().order, actor.due()?));
+        directory.all().filter_map(progress).collect()
     }
 
-    fn rouse(&self, actor: u64) {
-        let Some(live) = self.read_directory().by_order(actor) else { return };
-        let path = live.facts().path.as_str();
-        let messages = live.depth().0;
+    fn rouse(&self, actor_id: u64) {
+        let Some(actor) = self.read_directory().by_order(actor_id) else { return };
+        let path = actor.facts().path.as_str();
+        let messages = actor.depth().0;
         tracing::error!(path, messages, "an actor had messages and did not run; it was woken");
-        live.rouse();
+        actor.rouse();
     }
 }
 
@@ -129,7 +129,7 @@ impl System {
         factory: impl Fn() -> A + Send + 'static,
     ) -> Result<LocalRef<A>, SpawnError> {
         let protocol = self.protocol_of::<A>();
-        let lane = self.lane(options.thread);
+        let executor = self.lane(options.thread);
         let mailbox = {
             let mut directory = self.inner.write_directory();
             if self.is_closing() {
@@ -141,25 +141,25 @@ impl System {
             if directory.len() >= ACTORS_MAX {
                 return Err(SpawnError::TooMany(path));
             }
-            let order = next_order();
-            let pace = self.inner.platform.pace();
-            let facts = Facts::new(path, A::KIND, order, &options, self.inner.epoch, pace);
-            let mailbox = Arc::new(Mailbox::new(facts, protocol));
+            let id = next_order();
+            let coarse_clock = self.inner.platform.pace();
+            let metadata = Facts::new(path, A::KIND, id, &options, self.inner.epoch, coarse_clock);
+            let mailbox = Arc::new(Mailbox::new(metadata, protocol));
             directory.add(mailbox.clone());
             mailbox
         };
         let system = self.clone();
-        let shared = mailbox.clone();
+        let actor_mailbox = mailbox.clone();
         let SpawnOptions { supervision, passivate_after, .. } = options;
         let lifetime = Lifetime { supervision, passivate_after };
-        let pulse = lane.pulse().clone();
-        let accepted = lane.run(Box::new(move || {
-            cell::run(Core::new(shared, system, factory, lifetime, pulse));
+        let heartbeat = executor.pulse().clone();
+        let accepted = executor.run(Box::new(move || {
+            cell::run(Core::new(actor_mailbox, system, factory, lifetime, heartbeat));
         }));
         if !accepted {
-            let facts = &mailbox.facts;
-            self.inner.write_directory().remove(&facts.path, facts.order);
-            return Err(SpawnError::ShuttingDown(facts.path.clone()));
+            let metadata = &mailbox.facts;
+            self.inner.write_directory().remove(&metadata.path, metadata.order);
+            return Err(SpawnError::ShuttingDown(metadata.path.clone()));
         }
         Ok(LocalRef::new(mailbox))
     }
@@ -173,8 +173,8 @@ impl System {
     /// Stops the actor at `path` after its current turn, and then its children. Queued asks fail
     /// with `NotStarted`. Returns `false` if there is no such actor.
     pub fn stop(&self, path: impl Borrow<ActorPath>) -> bool {
-        let live = self.inner.read_directory().find(path.borrow());
-        live.is_some_and(|live| live.order_stop("it was told to stop".into()))
+        let actor = self.inner.read_directory().find(path.borrow());
+        actor.is_some_and(|actor| actor.order_stop("it was told to stop".into()))
     }
 
     /// Like [`System::stop`], but waits until the actor is gone. Returns `false` on timeout.
@@ -185,21 +185,21 @@ impl System {
     ) -> bool {
         let path = path.borrow();
         let deadline = deadline.into().instant();
-        let Some(live) = self.inner.read_directory().find(path) else { return true };
-        live.order_stop("it was told to stop".into());
-        let order = live.facts().order;
-        drop(live);
-        tokio::time::timeout_at(deadline, self.ended(path, order)).await.is_ok()
+        let Some(actor) = self.inner.read_directory().find(path) else { return true };
+        actor.order_stop("it was told to stop".into());
+        let id = actor.facts().order;
+        drop(actor);
+        tokio::time::timeout_at(deadline, self.ended(path, id)).await.is_ok()
     }
 
     /// Waits until the actor with this id has been removed from the directory.
-    async fn ended(&self, path: &ActorPath, order: u64) {
+    async fn ended(&self, path: &ActorPath, id: u64) {
         loop {
             let mut changed = std::pin::pin!(self.inner.ended.notified());
             // Register before checking, so that a removal in between is not missed.
             changed.as_mut().enable();
-            let live = self.inner.read_directory().find(path);
-            if live.is_none_or(|live| live.facts().order != order) {
+            let actor = self.inner.read_directory().find(path);
+            if actor.is_none_or(|actor| actor.facts().order != id) {
                 return;
             }
             changed.await;
@@ -210,24 +210,24 @@ impl System {
     /// `grace`. Returns `false` if an actor has not stopped in time.
     pub async fn shutdown(&self, grace: Duration) -> bool {
         let deadline = Deadline::from(grace).instant();
-        let mut live: Vec<_> = {
+        let mut actors: Vec<_> = {
             // `spawn` takes the same lock, so no actor is added after this list is made.
             let directory = self.inner.write_directory();
             self.inner.closing.store(true, Ordering::Release);
             directory.all().cloned().collect()
         };
-        live.sort_by_key(|live| std::cmp::Reverse(live.facts().order));
+        actors.sort_by_key(|actor| std::cmp::Reverse(actor.facts().order));
         let mut all_stopped = true;
-        for live in live {
-            live.order_stop("the system is shutting down".into());
-            let facts = live.facts();
-            let ended = self.ended(&facts.path, facts.order);
+        for actor in actors {
+            actor.order_stop("the system is shutting down".into());
+            let metadata = actor.facts();
+            let ended = self.ended(&metadata.path, metadata.order);
             all_stopped &= tokio::time::timeout_at(deadline, ended).await.is_ok();
         }
         let link = self.inner.link.write().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(link) = link {
-            let left = deadline.saturating_duration_since(self.inner.platform.clock().now());
-            link.close(left).await;
+            let remaining = deadline.saturating_duration_since(self.inner.platform.clock().now());
+            link.close(remaining).await;
         }
         self.dismantle();
         all_stopped
@@ -266,73 +266,79 @@ impl System {
     /// Returns the protocol of `A`, which all actors of that type share.
     fn protocol_of<A: Actor>(&self) -> Arc<Protocol<A>> {
         let mut protocols = self.inner.protocols.lock().unwrap_or_else(PoisonError::into_inner);
-        let known =
+        let protocol =
             protocols.entry(TypeId::of::<A>()).or_insert_with(|| Arc::new(A::protocol())).clone();
         drop(protocols);
-        known.downcast().expect("the entry is kept under its own type id")
+        protocol.downcast().expect("the entry is kept under its own type id")
     }
 
     fn say(&self, event: SystemEvent) {
         self.inner.say(event);
     }
 
-    pub(crate) fn actor_failed(&self, facts: &Facts, during: &'static str, text: &str) {
-        tracing::error!(path = facts.path.as_str(), during, text, "an actor failed");
-        let path = facts.path.clone();
+    pub(crate) fn actor_failed(&self, metadata: &Facts, during: &'static str, text: &str) {
+        tracing::error!(path = metadata.path.as_str(), during, text, "an actor failed");
+        let path = metadata.path.clone();
         self.say(SystemEvent::Failed { path, during, text: text.to_owned() });
     }
 
-    pub(crate) fn actor_restarted(&self, facts: &Facts) {
-        let restarts = facts.flight.restarts();
-        tracing::info!(path = facts.path.as_str(), restarts, "an actor was restarted");
-        self.say(SystemEvent::Restarted { path: facts.path.clone(), restarts });
-        self.tell_watchers(&facts.path, &ActorEvent::Restarted);
+    pub(crate) fn actor_restarted(&self, metadata: &Facts) {
+        let restarts = metadata.flight.restarts();
+        tracing::info!(path = metadata.path.as_str(), restarts, "an actor was restarted");
+        self.say(SystemEvent::Restarted { path: metadata.path.clone(), restarts });
+        self.tell_watchers(&metadata.path, &ActorEvent::Restarted);
     }
 
     /// Closes the mailbox of an idle actor and unregisters it under one lock, so that a sender that
     /// finds the mailbox closed then finds the path free. Returns `false` if it was not empty.
-    pub(crate) fn passivate(&self, live: &dyn Live) -> bool {
+    pub(crate) fn passivate(&self, actor: &dyn Live) -> bool {
         let mut directory = self.inner.write_directory();
-        let closed = live.close_if_empty("passivated");
+        let closed = actor.close_if_empty("passivated");
         if closed {
-            directory.remove(&live.facts().path, live.facts().order);
+            directory.remove(&actor.facts().path, actor.facts().order);
         }
         closed
     }
 
     /// Unregisters an actor that has ended, stops its children and notifies watchers and parent.
-    pub(crate) fn actor_ended(&self, facts: &Facts, how: Ending, escalation: Escalation) {
-        self.inner.write_directory().remove(&facts.path, facts.order);
-        let children = self.inner.read_directory().children(&facts.path);
+    pub(crate) fn actor_ended(
+        &self,
+        metadata: &Facts,
+        exit_reason: Ending,
+        escalation: Escalation,
+    ) {
+        self.inner.write_directory().remove(&metadata.path, metadata.order);
+        let children = self.inner.read_directory().children(&metadata.path);
         for child in children.iter().rev() {
-            child.order_stop(format!("its parent {} ended", facts.path));
+            child.order_stop(format!("its parent {} ended", metadata.path));
         }
-        match how {
-            Ending::GaveUp { text } => self.escalate(facts, text, escalation),
+        match exit_reason {
+            Ending::GaveUp { text } => self.escalate(metadata, text, escalation),
             Ending::Stopped(reason) => {
-                tracing::debug!(path = facts.path.as_str(), reason, "an actor stopped");
-                self.tell_watchers(&facts.path, &ActorEvent::Stopped { reason });
+                tracing::debug!(path = metadata.path.as_str(), reason, "an actor stopped");
+                self.tell_watchers(&metadata.path, &ActorEvent::Stopped { reason });
             }
             // Watchers are not notified, because a passivated virtual actor logically still exists.
-            Ending::Passivated => tracing::trace!(path = facts.path.as_str(), "passivated"),
+            Ending::Passivated => tracing::trace!(path = metadata.path.as_str(), "passivated"),
         }
         self.inner.ended.notify_waiters();
     }
 
-    fn escalate(&self, facts: &Facts, text: String, escalation: Escalation) {
+    fn escalate(&self, metadata: &Facts, text: String, escalation: Escalation) {
         let parent = match escalation {
             Escalation::Report => None,
-            Escalation::Parent => facts.parent.clone(),
+            Escalation::Parent => metadata.parent.clone(),
         };
         let parent = parent.filter(|parent| {
-            let live = self.inner.read_directory().find(parent);
-            live.is_some_and(|live| live.order_fail(format!("{} gave up: {text}", facts.path)))
+            let actor = self.inner.read_directory().find(parent);
+            actor
+                .is_some_and(|actor| actor.order_fail(format!("{} gave up: {text}", metadata.path)))
         });
-        tracing::error!(path = facts.path.as_str(), text, "an actor failed too often");
-        let path = facts.path.clone();
+        tracing::error!(path = metadata.path.as_str(), text, "an actor failed too often");
+        let path = metadata.path.clone();
         let event_text = text.clone();
         self.say(SystemEvent::Escalated { path, parent, text: event_text });
-        self.tell_watchers(&facts.path, &ActorEvent::Escalated { text });
+        self.tell_watchers(&metadata.path, &ActorEvent::Escalated { text });
     }
 
     pub(super) fn reject(&self, event: SystemEvent) {

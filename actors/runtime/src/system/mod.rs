@@ -194,36 +194,36 @@ impl System {
     /// Lists the local actors, sorted by path.
     #[must_use]
     pub fn actors(&self) -> Vec<ActorInfo> {
-        let live: Vec<_> = self.inner.read_directory().all().cloned().collect();
+        let actors: Vec<_> = self.inner.read_directory().all().cloned().collect();
         let now = self.inner.platform.clock().now();
-        live.iter().map(|live| info(live.as_ref(), now)).collect()
+        actors.iter().map(|actor| info(actor.as_ref(), now)).collect()
     }
 
     /// Returns the last turns of the actor at `path`, oldest first, or `None` if it does not exist.
     #[must_use]
     pub fn flight(&self, path: &ActorPath) -> Option<FlightLog> {
-        let live = self.inner.read_directory().find(path)?;
-        Some(live.facts().flight.records())
+        let actor = self.inner.read_directory().find(path)?;
+        Some(actor.facts().flight.records())
     }
 }
 
-fn info(live: &dyn Live, now: Instant) -> ActorInfo {
-    let facts = live.facts();
-    let (mailbox_messages, mailbox_bytes) = live.depth();
-    let (stalls, last_stall) = facts.flight.stalls();
+fn info(actor: &dyn Live, now: Instant) -> ActorInfo {
+    let metadata = actor.facts();
+    let (mailbox_messages, mailbox_bytes) = actor.depth();
+    let (stalls, last_stall) = metadata.flight.stalls();
     ActorInfo {
-        path: facts.path.clone(),
-        kind: facts.kind,
-        parent: facts.parent.clone(),
-        thread: facts.thread,
+        path: metadata.path.clone(),
+        kind: metadata.kind,
+        parent: metadata.parent.clone(),
+        thread: metadata.thread,
         mailbox_messages,
         mailbox_bytes,
-        handled: facts.flight.handled(),
-        restarts: facts.flight.restarts(),
+        handled: metadata.flight.handled(),
+        restarts: metadata.flight.restarts(),
         stalls,
         last_stall,
-        is_down: facts.is_down(),
-        busy: facts.flight.busy(now),
-        slowest: facts.flight.slowest(),
+        is_down: metadata.is_down(),
+        busy: metadata.flight.busy(now),
+        slowest: metadata.flight.slowest(),
     }
 }

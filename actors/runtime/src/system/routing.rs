@@ -148,16 +148,19 @@ impl System {
     ) -> Result<Place, NotDelivered> {
         let unreachable =
             |reason| Err(NotDelivered::Unreachable { node: format!("home of {path}"), reason });
-        let live = self.inner.read_directory().find(path).filter(|live| !live.is_closed());
-        if let (Some(live), None) = (&live, from) {
-            return Ok(Place::Live(live.clone()));
+        let actor = self.inner.read_directory().find(path).filter(|actor| !actor.is_closed());
+        if let (Some(actor), None) = (&actor, from) {
+            return Ok(Place::Live(actor.clone()));
         }
         let router = self.router();
         let has_moved =
-            || router.as_ref().zip(from).is_some_and(|(it, from)| it.has_moved(path, from));
-        if let Some(live) = live.filter(|_| !has_moved()) {
-            let refusal = router.zip(from).and_then(|(router, from)| router.refusal(path, from));
-            return refusal.map_or(Ok(Place::Live(live)), unreachable);
+            || router.as_ref().zip(from).is_some_and(|(router, from)| router.has_moved(path, from));
+        if let Some(actor) = actor.filter(|_| !has_moved()) {
+            let rejection = router.zip(from).and_then(|(router, from)| router.refusal(path, from));
+            return match rejection {
+                Some(reason) => unreachable(reason),
+                None => Ok(Place::Live(actor)),
+            };
         }
         match router.map_or(Location::Here, |router| router.locate(path, from)) {
             Location::Node(node) if node != self.node() => Ok(Place::Node(node)),
@@ -179,7 +182,7 @@ impl System {
             let mut moved = std::pin::pin!(moves.notified());
             moved.as_mut().enable();
             match router.locate(&path, from.as_ref()) {
-                Location::Node(now) if now == node => {}
+                Location::Node(current) if current == node => {}
                 Location::Unknown(_) => {}
                 Location::Node(_) | Location::Here => return,
             }
@@ -189,29 +192,29 @@ impl System {
 
     /// Returns the local actor at `path`, activating it if its kind is virtual.
     pub(crate) fn find_or_activate(&self, path: &ActorPath) -> Result<Arc<dyn Live>, NotDelivered> {
-        let live = self.inner.read_directory().find(path);
-        match live.filter(|live| !live.is_closed()) {
-            Some(live) => Ok(live),
+        let actor = self.inner.read_directory().find(path);
+        match actor.filter(|actor| !actor.is_closed()) {
+            Some(actor) => Ok(actor),
             None => self.activate(path),
         }
     }
 
     fn activate(&self, path: &ActorPath) -> Result<Arc<dyn Live>, NotDelivered> {
-        let nobody = || NotDelivered::NoSuchActor(path.to_string());
+        let no_such_actor = || NotDelivered::NoSuchActor(path.to_string());
         if self.is_closing() {
             return Err(NotDelivered::Stopped(format!("{path}: the system is shutting down")));
         }
         let activators = self.inner.activators.read().unwrap_or_else(PoisonError::into_inner);
         let activate = activators.get(path.kind()).cloned();
         drop(activators);
-        let refused = match activate {
-            None => nobody(),
+        let error = match activate {
+            None => no_such_actor(),
             Some(activate) => match activate(self, path) {
-                Ok(()) => nobody(),
-                Err(why) => why,
+                Ok(()) => no_such_actor(),
+                Err(error) => error,
             },
         };
         // Check even if the activator failed: another sender may have activated the actor.
-        self.inner.read_directory().find(path).ok_or(refused)
+        self.inner.read_directory().find(path).ok_or(error)
     }
 }

@@ -101,8 +101,9 @@ impl Watches {
         if self.local.len() >= WATCHES_MAX {
             self.local.retain(|_, watched| watched.events.receiver_count() > 0);
         }
-        let fresh = || Watched { events: broadcast::Sender::new(WATCH_EVENTS_KEPT), node: None };
-        self.local.entry(path.clone()).or_insert_with(fresh)
+        let new_channel =
+            || Watched { events: broadcast::Sender::new(WATCH_EVENTS_KEPT), node: None };
+        self.local.entry(path.clone()).or_insert_with(new_channel)
     }
 
     /// Notifies the local watchers, and removes the path if there are none left.
@@ -142,7 +143,9 @@ impl Watches {
     /// Removes and returns the nodes that watch `path`.
     fn take_remote(&mut self, path: &ActorPath) -> BTreeSet<NodeId> {
         let nodes = self.remote.get(path).cloned().unwrap_or_default();
-        nodes.iter().for_each(|node| self.remove_remote(path, *node));
+        for node in &nodes {
+            self.remove_remote(path, *node);
+        }
         nodes
     }
 
@@ -156,8 +159,8 @@ impl Watches {
     }
 
     fn on_node(&self, node: NodeId) -> Vec<ActorPath> {
-        let here = self.local.iter().filter(|(_, watched)| watched.node == Some(node));
-        here.map(|(path, _)| path.clone()).collect()
+        let on_node = self.local.iter().filter(|(_, watched)| watched.node == Some(node));
+        on_node.map(|(path, _)| path.clone()).collect()
     }
 }
 
@@ -171,16 +174,16 @@ impl System {
     /// restarts but does not follow moves. The watch of a remote actor ends when that actor does.
     #[must_use]
     pub fn watch(&self, path: &ActorPath) -> ActorWatch {
-        let place = self.place_of_live(path);
+        let destination = self.place_of_live(path);
         let events = {
             let mut watches = self.watches();
             let watched = watches.channel(path);
-            if let Ok(Place::Node(node)) = &place {
+            if let Ok(Place::Node(node)) = &destination {
                 watched.node = Some(*node);
             }
             watched.events.subscribe()
         };
-        match place {
+        match destination {
             // Check again after subscribing, because the actor may have stopped in between.
             Ok(Place::Live(_)) if self.is_live(path) => {}
             Ok(Place::Live(_)) => {
@@ -188,8 +191,8 @@ impl System {
                 self.watches().tell(path, &ActorEvent::Stopped { reason });
             }
             Ok(Place::Node(node)) => self.watch_away(node, path.clone()),
-            Err(why) => {
-                self.watches().tell(path, &ActorEvent::Stopped { reason: why.to_string() });
+            Err(error) => {
+                self.watches().tell(path, &ActorEvent::Stopped { reason: error.to_string() });
             }
         }
         ActorWatch { events }
@@ -215,9 +218,9 @@ impl System {
 
     /// Registers `node` as a watcher of a local actor.
     fn watch_for(&self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
-        let nobody = || Err(NotDelivered::NoSuchActor(path.to_string()).into());
+        let no_such_actor = || Err(NotDelivered::NoSuchActor(path.to_string()).into());
         if !self.is_live(path) {
-            return nobody();
+            return no_such_actor();
         }
         self.watches().add_remote(path, node)?;
         // Check again, because the actor may have stopped in between.
@@ -225,7 +228,7 @@ impl System {
             return Ok(());
         }
         self.watches().remove_remote(path, node);
-        nobody()
+        no_such_actor()
     }
 
     pub(super) fn tell_watchers(&self, path: &ActorPath, event: &ActorEvent) {
@@ -241,10 +244,10 @@ impl System {
         };
         for node in nodes {
             let changed = ActorChanged { path: path.clone(), event: event.clone() };
-            let told = self.remote::<ActorChanged>(node, runtime_path()).tell(changed);
-            if let Err(why) = told {
+            let sent = self.remote::<ActorChanged>(node, runtime_path()).tell(changed);
+            if let Err(error) = sent {
                 // The watcher will see this node as silent, or ask again after reconnecting.
-                tracing::debug!(%node, path = path.as_str(), %why, "could not tell a watcher");
+                tracing::debug!(%node, path = path.as_str(), %error, "could not tell a watcher");
             }
         }
     }
@@ -310,29 +313,29 @@ impl System {
 /// Reconstructs the events that a lagging subscriber missed, by comparing `up` with the current
 /// peers, and updates `up`.
 fn missed(up: &mut BTreeMap<NodeId, BootId>, peers: Vec<gantry_link::Peer>) -> Vec<PeerEvent> {
-    let now: BTreeMap<NodeId, gantry_link::Peer> =
+    let current: BTreeMap<NodeId, gantry_link::Peer> =
         peers.into_iter().map(|peer| (peer.node, peer)).collect();
     let mut events = Vec::new();
     for (node, boot) in up.iter() {
-        if now.get(node).is_none_or(|peer| peer.boot != *boot) {
+        if current.get(node).is_none_or(|peer| peer.boot != *boot) {
             // A new boot id proves that the old boot is gone; a missing peer proves nothing.
             let certainty =
-                if now.contains_key(node) { Certainty::Gone } else { Certainty::Silent };
+                if current.contains_key(node) { Certainty::Gone } else { Certainty::Silent };
             let reason = "seen late".to_owned();
             events.push(PeerEvent::Down { node: *node, boot: *boot, certainty, reason });
         }
     }
-    for peer in now.values() {
+    for peer in current.values() {
         if up.get(&peer.node) != Some(&peer.boot) {
             events.push(PeerEvent::Up(peer.clone()));
         }
     }
-    *up = now.into_iter().map(|(node, peer)| (node, peer.boot)).collect();
+    *up = current.into_iter().map(|(node, peer)| (node, peer.boot)).collect();
     events
 }
 
 fn runtime_path() -> ActorPath {
-    ActorPath::new(RUNTIME_PATH).expect("a constant that keeps the rules of paths")
+    ActorPath::new(RUNTIME_PATH).expect("the constant is a valid path")
 }
 
 /// Asks a node to send the events of one of its actors to the sender.
@@ -394,7 +397,7 @@ impl Handler<WatchActor> for RuntimeActor {
         let node = peer.node;
         reply.send(match system.watch_for(&message.path, node) {
             Ok(()) => WatchAccepted { is_live: true, reason: String::new() },
-            Err(refusal) => WatchAccepted { is_live: false, reason: refusal.to_string() },
+            Err(error) => WatchAccepted { is_live: false, reason: error.to_string() },
         });
     }
 }
@@ -424,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_does_not_take_the_watches_of_others() {
+    fn one_node_cannot_exhaust_the_watches_of_other_nodes() {
         let [greedy, other] = [1, 2].map(|n| NodeId(Uuid::from_u128(n)));
         let mut watches = Watches::default();
         let granted = (0..).take_while(|n| watches.add_remote(&path(*n), greedy).is_ok()).count();

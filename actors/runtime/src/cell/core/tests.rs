@@ -100,19 +100,26 @@ impl Rig {
     }
 
     fn push(&mut self, then: impl FnOnce(&mut Context<Counter>) + Send + 'static) {
-        assert!(self.mailbox.push(letter(&self.handled, then)).is_ok(), "there is room");
+        assert!(self.mailbox.push(letter(&self.handled, then)).is_ok(), "the mailbox is not full");
         self.sent += 1;
     }
 
-    fn act(&mut self, act: Act) {
-        match act {
+    fn act(&mut self, action: Act) {
+        match action {
             Act::Send => self.push(|_| ()),
-            Act::Flood => (0..=TURNS_PER_POLL).for_each(|_| self.push(|_| ())),
+            Act::Flood => {
+                for _ in 0..=TURNS_PER_POLL {
+                    self.push(|_| ());
+                }
+            }
             Act::SendTwice => {
                 let mailbox = self.mailbox.clone();
                 let handled = self.handled.clone();
                 self.push(move |_| {
-                    assert!(mailbox.push(letter(&handled, |_| ())).is_ok(), "there is room");
+                    assert!(
+                        mailbox.push(letter(&handled, |_| ())).is_ok(),
+                        "the mailbox is not full"
+                    );
                 });
                 self.sent += 1;
             }
@@ -133,47 +140,49 @@ impl Rig {
         let is_woken = self.flag.0.swap(false, Ordering::Relaxed);
         if is_woken {
             let waker = Waker::from(self.flag.clone());
-            let polled = self.core.poll(&mut TaskContext::from_waker(&waker));
-            assert_eq!(polled, Poll::Pending, "nobody stops it");
+            let result = self.core.poll(&mut TaskContext::from_waker(&waker));
+            assert_eq!(result, Poll::Pending, "nobody stops it");
         }
         is_woken
     }
 }
 
 #[test]
-fn an_actor_whose_wake_up_was_lost_is_due_until_it_is_roused() {
+fn actor_with_lost_wakeup_stays_runnable_until_force_woken() {
     simulate(async {
-        let mut rig = Rig::new();
-        rig.act(Act::Run);
-        assert_eq!(rig.mailbox.due(), None, "it has nothing to do");
-        rig.act(Act::Send);
-        rig.flag.0.store(false, Ordering::Relaxed);
-        assert!(!rig.run());
-        assert_eq!(rig.mailbox.due(), Some(0));
-        rig.mailbox.rouse();
-        assert!(rig.run());
-        assert_eq!((rig.handled.load(Ordering::Relaxed), rig.mailbox.due()), (1, None));
+        let mut fixture = Rig::new();
+        fixture.act(Act::Run);
+        assert_eq!(fixture.mailbox.due(), None, "it has nothing to do");
+        fixture.act(Act::Send);
+        fixture.flag.0.store(false, Ordering::Relaxed);
+        assert!(!fixture.run());
+        assert_eq!(fixture.mailbox.due(), Some(0));
+        fixture.mailbox.rouse();
+        assert!(fixture.run());
+        assert_eq!((fixture.handled.load(Ordering::Relaxed), fixture.mailbox.due()), (1, None));
     });
 }
 
 #[test]
-fn whatever_is_sent_is_handled_in_whatever_order_it_is_sent_and_woken() {
-    let n_acts = ACTS.len();
-    for number in 0..n_acts.pow(STEPS) {
+fn every_message_is_handled_in_any_order_of_sends_and_wakeups() {
+    let n_actions = ACTS.len();
+    for number in 0..n_actions.pow(STEPS) {
         simulate(async {
-            let mut rig = Rig::new();
-            let acts = (0..STEPS).map(|step| ACTS[number / n_acts.pow(step) % n_acts]);
-            let acts: Vec<_> = acts.collect();
-            acts.iter().for_each(|act| rig.act(*act));
+            let mut fixture = Rig::new();
+            let actions = (0..STEPS).map(|step| ACTS[number / n_actions.pow(step) % n_actions]);
+            let actions: Vec<_> = actions.collect();
+            for action in &actions {
+                fixture.act(*action);
+            }
             loop {
-                while rig.run() {}
+                while fixture.run() {}
                 // A task that yielded wakes the actor only when the tokio scheduler gets to run.
                 tokio::task::yield_now().await;
-                if !rig.flag.0.load(Ordering::Relaxed) {
+                if !fixture.flag.0.load(Ordering::Relaxed) {
                     break;
                 }
             }
-            assert_eq!(rig.handled.load(Ordering::Relaxed), rig.sent, "{acts:?}");
+            assert_eq!(fixture.handled.load(Ordering::Relaxed), fixture.sent, "{actions:?}");
         });
     }
 }
