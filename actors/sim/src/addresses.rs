@@ -1,4 +1,4 @@
-//! Which machines have the address of the master: what their kernels know, outside of all daemons.
+//! The simulated master IP: which machines have it configured, independently of their daemons.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,15 +11,15 @@ use gantry_model::ids::NodeUuid;
 use gantry_node::MasterAddress;
 use tokio::time::Instant;
 
-/// The addresses of all machines. An address goes when nobody has prolonged it in time, also on a
-/// machine without a daemon.
+/// The master IP on all machines. The address expires unless it is renewed in time, even on a
+/// machine whose daemon has died.
 #[derive(Clone, Default)]
 pub struct Addresses(Arc<Mutex<World>>);
 
 #[derive(Default)]
 struct World {
     up: BTreeMap<NodeUuid, (MasterIp, Instant)>,
-    /// An interface that no machine has.
+    /// The name of an interface that no machine has.
     missing: Option<String>,
 }
 
@@ -28,7 +28,7 @@ impl Addresses {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What each machine has now.
+    /// Returns the machines that currently have the address.
     pub fn up(&self) -> BTreeMap<NodeUuid, MasterIp> {
         let now = Instant::now();
         self.with(|world| {
@@ -37,12 +37,12 @@ impl Addresses {
         })
     }
 
-    /// From now on no machine has this interface.
+    /// Makes the interface `name` missing on all machines.
     pub fn lose_interface(&self, name: &str) {
         self.with(|world| world.missing = Some(name.to_owned()));
     }
 
-    /// The network of one machine.
+    /// Returns the view of one machine.
     pub(super) fn of(&self, node: NodeUuid) -> MachineAddresses {
         MachineAddresses { node, all: self.clone() }
     }

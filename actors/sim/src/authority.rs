@@ -13,9 +13,9 @@ use gantry_wire::Role;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-/// "Certificates" that follow from the request, and "keys" that follow from their generation. The
-/// simulated network believes roles without them, and real signatures differ in length from run to
-/// run, which one seed must not.
+/// A fake CA whose certificates are derived from the request and whose keys are derived from their
+/// generation. The simulated network trusts roles without certificates, and real signatures vary in
+/// length, which would make runs nondeterministic.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SimAuthority;
 
@@ -31,7 +31,7 @@ fn record(number: usize, cross_certificate: String) -> AuthorityRecord {
     AuthorityRecord { fingerprint, certificate, cross_certificate }
 }
 
-/// Its own inverse. It only keeps tests from finding a secret in the log.
+/// Inverts all bits, so it is its own inverse. It only keeps tests from finding secrets in the log.
 fn mask(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().map(|byte| !byte).collect()
 }

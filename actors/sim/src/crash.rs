@@ -1,4 +1,4 @@
-//! Crash points by number: run once to count them, then once for each.
+//! Numbered crash points: a test runs once to count them, then once more to crash at each.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,22 +8,23 @@ use super::disk::DiskUse;
 use super::machine::MachineNumber;
 use super::power::Power;
 
-/// On which side of something.
+/// Whether a crash point is before or after a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
     Before,
     After,
 }
 
-/// Which machine is to crash, and when.
+/// Which machine crashes, and at which point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPlan {
-    /// Whose power is cut. Counted are the flushes of its disks, and every effect in the worlds.
+    /// The machine whose power is cut. The crash points are the flushes of its disks and all
+    /// effects in the fake hypervisor and storage.
     pub victim: MachineNumber,
-    /// At which of them, from 0. Nothing crashes without; they are counted all the same.
+    /// The index of the crash point, from 0. With `None`, points are only counted.
     pub at: Option<usize>,
-    /// Whether the effects are made by the victim itself: they hang then, as it dies. Otherwise
-    /// another machine makes them, and goes on.
+    /// Whether the victim itself performs the effects, so that an effect hangs when it crashes.
+    /// Otherwise another machine performs them and continues.
     pub acts_itself: bool,
 }
 
@@ -34,7 +35,7 @@ struct Armed {
     fired: bool,
 }
 
-/// The crash points of a cluster. Nothing is counted before it is armed.
+/// The crash points of a cluster. They are counted only while the schedule is armed.
 #[derive(Clone, Default)]
 pub struct CrashSchedule(Arc<Mutex<Option<Armed>>>);
 
@@ -49,7 +50,7 @@ impl CrashSchedule {
         *self.armed() = Some(Armed { plan, power, passed: Vec::new(), fired: false });
     }
 
-    /// Counts no further; what was passed, in order, and whether the crash has happened.
+    /// Stops counting. Returns the names of the points passed, in order, and whether it crashed.
     pub fn disarm(&self) -> (Vec<String>, bool) {
         self.armed().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
     }
@@ -61,7 +62,7 @@ impl CrashSchedule {
         });
     }
 
-    /// At an effect in one of the worlds.
+    /// The crash hook for effects in the fake hypervisor and storage.
     pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> Verdict {
         let dies = self.pass(|_| Some(format!("{point:?} {effect:?}")));
         match dies {
@@ -70,7 +71,8 @@ impl CrashSchedule {
         }
     }
 
-    /// Passes a point, if it is one; the plan, if that was the one.
+    /// Records a crash point if `name` returns a name. If it is the planned point, cuts the power
+    /// and returns the plan.
     fn pass(&self, name: impl FnOnce(&CrashPlan) -> Option<String>) -> Option<CrashPlan> {
         let mut slot = self.armed();
         let armed = slot.as_mut().filter(|armed| !armed.fired)?;

@@ -1,5 +1,4 @@
-//! The disk of a simulated machine: memory that can lose its power, with a crash point around each
-//! flush.
+//! The in-memory disk of a simulated machine, with a crash point before and after each flush.
 
 use std::io;
 use std::time::Duration;
@@ -19,7 +18,7 @@ pub(crate) enum DiskUse {
     Journal,
 }
 
-/// One disk of a machine. A clone is the same disk.
+/// One disk of a machine. Clones refer to the same disk.
 #[derive(Clone, Debug)]
 pub(crate) struct SimDisk {
     pub(crate) machine: MachineNumber,
@@ -54,7 +53,7 @@ impl Disk for SimDisk {
     }
 }
 
-/// An open file on it.
+/// The open log file of a [`SimDisk`].
 #[derive(Debug)]
 struct SimBackend {
     disk: SimDisk,
@@ -77,7 +76,7 @@ impl StorageBackend for SimBackend {
     fn sync_data(&self) -> io::Result<()> {
         let SimDisk { machine, used_for, schedule, .. } = &self.disk;
         schedule.at_disk(*machine, *used_for, Moment::Before);
-        // When the power has just gone, this fails.
+        // This fails if the crash point above has cut the power.
         let synced = self.bytes.sync_data();
         if synced.is_ok() {
             schedule.at_disk(*machine, *used_for, Moment::After);

@@ -1,8 +1,8 @@
-//! Simulated machines: the real [`gantry_daemon::Assembly`], with everything around it in memory.
+//! Simulated machines that run the real [`gantry_daemon::Assembly`] in an in-memory environment.
 //!
-//! `gantry simulate` builds a copy of the user's cluster from them, and the testkit its clusters.
-//! Use them inside [`gantry_runtime::simulate`]. Deliberately absent: certificates (roles are
-//! believed on the simulated network), and any real socket, thread or clock.
+//! `gantry simulate` builds a copy of the user's cluster from them, and the testkit builds its test
+//! clusters. Use them inside [`gantry_runtime::simulate`]. They use no real sockets, threads or
+//! clocks, and the simulated network trusts roles without certificates.
 
 mod addresses;
 mod authority;

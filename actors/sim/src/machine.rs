@@ -1,4 +1,4 @@
-//! A simulated machine: what outlives its daemon, and the daemon while it runs.
+//! A simulated machine: its persistent state, and its daemon while that is running.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,15 +39,15 @@ use super::management::Management;
 use super::power::Power;
 use super::seeds::{derived_seed, derived_uuid};
 
-/// A machine by its place, from 1 as in the names of nodes. The first holds the log.
+/// The number of a machine, from 1 as in the node names. Machine 1 is the first Raft member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MachineNumber(pub usize);
 
-/// What all machines of a cluster share.
+/// The environment that all machines of a simulated cluster share.
 #[derive(Clone)]
 pub struct Surroundings {
     pub seed: u64,
-    /// How many candidates the cluster wants.
+    /// The cluster's `candidate_pool_size`.
     pub pool: u32,
     pub begun: Instant,
     pub network: SimNetwork,
@@ -59,7 +59,7 @@ pub struct Surroundings {
 }
 
 impl Surroundings {
-    /// A network and empty worlds, whose effects are crash points.
+    /// Creates a network and an empty fake hypervisor and storage, whose effects are crash points.
     #[must_use]
     pub fn new(seed: u64, pool: u32, config: SimConfig) -> Self {
         let schedule = CrashSchedule::default();
@@ -81,40 +81,40 @@ impl Surroundings {
     }
 }
 
-/// A machine with its disks.
+/// A simulated machine with its disks.
 pub struct Machine {
     pub number: MachineNumber,
     pub node: NodeUuid,
     pub name: NodeName,
-    /// The master as this machine knows it.
+    /// The master according to this machine.
     master: NodeUuid,
-    /// Whether it holds the log.
+    /// Whether the machine is a Raft member.
     pub holds_log: bool,
-    /// Whether its log was open while others could reach it.
+    /// Whether its log has been open while other nodes could reach the machine.
     log_in_use: bool,
-    /// Whether the leader wants it to, from the next start on.
+    /// Whether the leader wants the machine to be a Raft member. Takes effect at the next boot.
     wanted: Arc<AtomicBool>,
-    /// Which state levels the program knows that is installed on it.
+    /// The state levels that the installed program version supports.
     pub levels: Levels,
-    /// What it has, from its next start on.
+    /// Memory and CPUs. Changes take effect at the next boot.
     pub resources: NodeResources,
     log: SimDisk,
     journal: SimDisk,
     boots: u64,
     forgotten: Arc<AtomicBool>,
     believed: Arc<Mutex<String>>,
-    /// What operators have put there.
+    /// The scripts that an operator has installed on the machine.
     pub scripts: FakeScripts,
-    /// Whom it must not obey, as it was told.
+    /// The revocation list that the machine has received.
     pub distrust: watch::Sender<Distrust>,
-    /// How it reaches others, while it runs.
+    /// The link to other nodes, while the daemon is running.
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
-    /// Where the agent is to die next.
+    /// The crash point at which the node agent crashes next.
     agent_crash: Arc<Mutex<Option<CrashSpec>>>,
     pub running: Option<Running>,
 }
 
-/// One run of its daemon.
+/// One run of a machine's daemon.
 pub struct Running {
     pub assembly: Assembly,
     pub power: Power,
@@ -123,7 +123,7 @@ pub struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Hundreds of them live and die in one process.
+        // Break reference cycles, because one process runs hundreds of daemons.
         self.assembly.system().dismantle();
     }
 }
@@ -175,7 +175,7 @@ impl Machine {
         self.node.into()
     }
 
-    /// The log of this machine, to be opened or made.
+    /// Returns the settings for opening or creating this machine's log.
     pub fn log_parts(&self) -> LogParts {
         LogParts {
             dir: PathBuf::from(format!("simulated-{}", self.name)),
@@ -186,7 +186,7 @@ impl Machine {
         }
     }
 
-    /// A platform for its next boot. Its wall clock goes on where the simulation is.
+    /// Creates the platform for the next boot, with its wall clock at the current simulated time.
     pub fn platform(&mut self, around: &Surroundings) -> Platform {
         self.boots += 1;
         let seed = derived_seed(around.seed, self.name.as_str(), self.boots);
@@ -198,7 +198,7 @@ impl Machine {
         platform
     }
 
-    /// Starts its daemon, which knows where the other `holders` of the log are.
+    /// Starts the daemon and gives it the addresses of the Raft `members`.
     pub async fn boot(
         &mut self,
         around: &Surroundings,
@@ -247,7 +247,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns when it knows who leads, or has waited for that long enough.
+    /// Waits until the daemon knows the leader, or has given up waiting for one.
     pub async fn settle(&self) {
         if let Some(running) = &self.running {
             running.assembly.settle().await;
@@ -294,7 +294,7 @@ impl Machine {
         }
     }
 
-    /// The agent dies at one point of one call, once.
+    /// Returns the hook that crashes the node agent once, at the planned point of a call.
     fn crash_points(&self, power: Power) -> CrashPoints {
         let wanted = self.agent_crash.clone();
         CrashPoints::new(move |at, call| {
@@ -324,12 +324,12 @@ impl Machine {
         *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Whether it was told to hold the log, or no more, and has to start again for it.
+    /// Whether the machine must restart because it was told to join or leave the Raft group.
     pub fn must_change(&self) -> bool {
         !self.is_forgotten() && self.wanted.load(Ordering::Acquire) != self.holds_log
     }
 
-    /// From the next start on it is as the leader wants it.
+    /// Adopts the Raft membership that the leader has requested, from the next boot on.
     pub fn change(&mut self) {
         self.holds_log = self.wanted.load(Ordering::Acquire);
         self.log_in_use = false;
@@ -338,14 +338,14 @@ impl Machine {
         }
     }
 
-    /// Nothing is left of what it had written.
+    /// Erases the log and the journal.
     pub fn lose_disks(&mut self) {
         self.log_in_use = false;
         self.log.bytes = FaultyDisk::in_memory();
         self.journal.bytes = FaultyDisk::in_memory();
     }
 
-    /// From the next start on it is what the cluster has said.
+    /// Adopts the settings with which the machine rejoins the cluster, from the next boot on.
     pub fn come_again(&mut self, joined: &Joined) {
         self.master = joined.master.uuid;
         self.distrust.send_replace(joined.distrust.clone());
@@ -353,7 +353,7 @@ impl Machine {
         self.wanted.store(joined.hold_log, Ordering::Release);
     }
 
-    /// Cuts its power, if it runs, and clears away what is left of the daemon.
+    /// Cuts the power if the machine is running, and drops the daemon.
     pub fn crash(&mut self) {
         let Some(running) = self.running.take() else { return };
         running.power.cut();
@@ -371,7 +371,7 @@ impl Machine {
         running.assembly.store()
     }
 
-    /// The authorities that it was told to believe last.
+    /// Returns the CA bundle that the machine was last told to trust.
     pub fn believed(&self) -> String {
         self.believed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -381,13 +381,13 @@ impl Machine {
     }
 }
 
-/// The membership of a machine: whether its identity is still there.
+/// The cluster membership of a simulated machine, kept in memory.
 struct SimMembership {
     holds_log: bool,
     wanted: Arc<AtomicBool>,
     master: watch::Sender<NodeUuid>,
     forgotten: Arc<AtomicBool>,
-    /// Authorities, as it was told.
+    /// The trusted CA bundle.
     believed: Arc<Mutex<String>>,
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
     distrust: watch::Sender<Distrust>,
@@ -409,7 +409,7 @@ impl Membership for SimMembership {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// The simulated network has no certificates; what a machine believes stands for one.
+    /// Does nothing, because the simulated network has no certificates.
     fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -422,7 +422,7 @@ impl Membership for SimMembership {
         Box::pin(std::future::ready(Ok(true)))
     }
 
-    /// Every holder has the key at once: the simulated authority derives it from its generation.
+    /// Every Raft member has the key at once, because the fake CA derives it from the generation.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
         let FollowMaster { master, address, hold_log, distrust, .. } = order;
         let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -1,7 +1,7 @@
-//! The management of machines, and the out-of-band helper that reaches it (X201).
+//! Simulated out-of-band management, and the `oob_program` helper that controls it.
 //!
-//! It knows which machine has power whatever its daemon does: a machine of which only the daemon
-//! has died is on. Switching one off ends its guests. Starting one again is the test's business.
+//! It tracks which machines have power, independently of their daemons: a machine whose daemon has
+//! died is still on. Powering a machine off stops its guests. Only the test can power it on again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,17 +15,17 @@ use gantry_storage::fake::FakeStore;
 
 use super::power::Power;
 
-/// The node's name in the fake hypervisor and storage.
+/// Returns the name of a node in the fake hypervisor and storage.
 #[must_use]
 pub fn world_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
     name.chars().map(plain).collect()
 }
 
-/// Where the helper is, for the node parameter `oob_program`.
+/// The path of the helper, for the node parameter `oob_program`.
 pub const OOB_PROGRAM: &str = "/usr/local/bin/oob";
 
-/// The management of all machines. Clones are the same.
+/// The management controllers of all machines. Clones share their state.
 #[derive(Clone)]
 pub struct Management {
     guests: FakeWorld,
@@ -35,12 +35,12 @@ pub struct Management {
 
 #[derive(Default)]
 struct Machines {
-    /// Switches of those that were started, by name.
+    /// The power switches of the machines that were started, by name.
     powers: BTreeMap<String, Power>,
     off: BTreeSet<String>,
-    /// Machines whose management does not answer.
+    /// The machines whose management controller does not respond.
     mute: BTreeSet<String>,
-    /// What the helper was asked, in order.
+    /// The requests to the helper, in order.
     asked: Vec<String>,
 }
 
@@ -62,20 +62,20 @@ impl Management {
         look(&mut self.machines.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What the helper was asked, such as `power-off node2.example`.
+    /// Returns the requests to the helper, such as `power-off node2.example`.
     #[must_use]
     pub fn asked(&self) -> Vec<String> {
         self.with(|machines| machines.asked.clone())
     }
 
-    /// The management of a machine answers no more, or again.
+    /// Makes the management controller of a machine stop responding, or respond again.
     pub fn mute(&self, name: &str, mute: bool) {
         self.with(|machines| {
             if mute { machines.mute.insert(name.to_owned()) } else { machines.mute.remove(name) }
         });
     }
 
-    /// A machine has power.
+    /// Records that a machine is powered on.
     pub fn started(&self, name: &str, power: Power) {
         self.with(|machines| {
             machines.powers.insert(name.to_owned(), power);
@@ -83,7 +83,7 @@ impl Management {
         });
     }
 
-    /// A machine has none any more.
+    /// Records that a machine is powered off.
     pub fn has_ended(&self, name: &str) {
         self.with(|machines| machines.off.insert(name.to_owned()));
     }
@@ -91,7 +91,7 @@ impl Management {
     /// Cuts the power of a machine and its guests.
     ///
     /// # Panics
-    /// Never with worlds in memory.
+    /// Never, as long as the fake hypervisor and storage are in memory.
     pub async fn switch_off(&self, name: &str) {
         if let Some(power) = self.with(|machines| machines.powers.remove(name)) {
             power.cut();
@@ -102,7 +102,7 @@ impl Management {
         self.has_ended(name);
     }
 
-    /// What it writes, or why it fails.
+    /// Executes a request to the helper and returns its stdout.
     async fn answer(&self, action: &str, name: &str) -> Result<String, HelperError> {
         let is_mute = self.with(|machines| {
             machines.asked.push(format!("{action} {name}"));

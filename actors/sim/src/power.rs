@@ -5,8 +5,8 @@ use gantry_runtime::SimNode;
 use gantry_store::disk::FaultyDisk;
 use gantry_wire::NodeId;
 
-/// Cuts everything of a machine at once: network, tasks, what its disks have not flushed. It may be
-/// used from inside of what it cuts. Its guests live on, as they do when only the agent dies.
+/// Cuts a machine's network, tasks and unflushed disk writes at once. The machine's own tasks may
+/// call it. The guests keep running, as they do when only the node agent dies.
 #[derive(Clone)]
 pub struct Power {
     pub network: SimNetwork,
@@ -16,12 +16,12 @@ pub struct Power {
 }
 
 impl Power {
-    /// Cuts it. Done again, it changes nothing.
+    /// Cuts the power. Further calls have no effect.
     pub fn cut(&self) {
         self.cut_torn(None);
     }
 
-    /// The same; a seed decides which unflushed sectors reach the disks.
+    /// Like [`Power::cut`], but `tear_seed` decides which unflushed sectors reach the disks.
     pub fn cut_torn(&self, torn_by: Option<u64>) {
         if self.sim.is_crashed() {
             return;

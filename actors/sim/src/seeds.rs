@@ -1,9 +1,9 @@
-//! Everything random in a simulated cluster, derived from its one seed.
+//! Derives all random values of a simulated cluster from its seed.
 
 use sha2::{Digest, Sha256};
 use uuid::{Builder, Uuid};
 
-/// Sixteen bytes that follow from the seed, what they are for, and a number.
+/// Derives 16 bytes from the seed, a purpose and a number.
 pub fn derived(seed: u64, what: &str, number: u64) -> [u8; 16] {
     let mut hasher = Sha256::new();
     hasher.update(seed.to_be_bytes());
@@ -14,12 +14,12 @@ pub fn derived(seed: u64, what: &str, number: u64) -> [u8; 16] {
     bytes
 }
 
-/// The same as an id.
+/// Derives a UUID from the seed, a purpose and a number.
 pub fn derived_uuid(seed: u64, what: &str, number: u64) -> Uuid {
     Builder::from_random_bytes(derived(seed, what, number)).into_uuid()
 }
 
-/// The same as a seed of something else.
+/// Derives another seed from the seed, a purpose and a number.
 pub fn derived_seed(seed: u64, what: &str, number: u64) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = derived(seed, what, number);
     u64::from_be_bytes([a, b, c, d, e, f, g, h])

@@ -1,8 +1,8 @@
-//! `gantry simulate`: what the real master does in a copy of a cluster when nodes lose their power.
+//! `gantry simulate`: runs the real master in a simulated copy of a cluster while nodes lose power.
 //!
 //! The copy has the nodes, voters, filters and failover settings of the original, and its instances
-//! with fake guests and disks. Deliberately absent: hooks, networks, the time that real tools take,
-//! and anything that only a real hypervisor would refuse.
+//! with fake guests and disks. It does not model hooks, networks, the run time of real tools or
+//! errors that only a real hypervisor would report.
 
 mod obstacles;
 mod outage;

@@ -1,5 +1,6 @@
-//! Why an instance stays down, and what to change. The texts name no instance, so that those with
-//! the same obstacle are listed together.
+//! The reasons why an instance stays down, with advice.
+//!
+//! The texts name no instance, so that instances with the same obstacle can be listed together.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::config::Instance;
@@ -22,7 +23,7 @@ pub(super) fn no_node() -> Obstacle {
     obstacle("no other node of the group takes instances", "add a node to the group")
 }
 
-/// A job of the operator has failed.
+/// Returns the obstacle for a job that failed with `fault`.
 pub(super) fn refused(fault: &Fault) -> Obstacle {
     match fault.code {
         FaultCode::InsufficientResources => obstacle(
@@ -33,7 +34,7 @@ pub(super) fn refused(fault: &Fault) -> Obstacle {
     }
 }
 
-/// Why no failover can help.
+/// Returns an obstacle if the instance's storage rules out any failover.
 pub(super) fn in_storage(
     real: &ClusterState,
     instance: &Instance,
@@ -55,7 +56,7 @@ pub(super) fn in_storage(
     is_degraded.then(|| obstacle(why, "do what `gnt-instance info` says about the disks"))
 }
 
-/// Why the master, whose state is now `twin`, has not restarted an instance that could move.
+/// Explains why the simulated master has not failed over an instance whose storage allows it.
 pub(super) fn not_automatic(
     real: &ClusterState,
     twin: &ClusterState,

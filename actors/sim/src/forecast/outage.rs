@@ -1,4 +1,5 @@
-//! The failure. The cluster is left alone first; then an operator follows `docs/failures.md`.
+//! Simulates an outage: first without intervention, then with an operator who follows
+//! `docs/failures.md`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,10 +20,11 @@ use super::obstacles;
 use super::twin::Twin;
 use crate::world_name;
 
-/// How long the cluster is left alone: a minute until it gives a node up, and time for two retries.
+/// How long the cluster runs without intervention: a minute until it declares a node dead, plus
+/// time for two retries.
 const ALONE: Duration = Duration::from_secs(300);
 
-/// Enough for an election, if nothing else can happen.
+/// How long to wait if no automatic failover is possible; enough for an election.
 const ELECTION: Duration = Duration::from_secs(30);
 
 /// How long an operator waits for a job.
@@ -31,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Unoptimised builds have large futures.
 const STACK_BYTES: usize = 32 << 20;
 
-/// On a thread of its own, because a simulation has its own event loop and clock.
+/// Simulates `scenario` on a separate thread, because a simulation needs its own runtime and clock.
 pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
     let (send, result) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
@@ -93,7 +95,7 @@ async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
     Ok(forecast)
 }
 
-/// Notes the master, and when each instance runs again.
+/// Runs the cluster without intervention, and records the master and when each instance restarts.
 async fn leave_alone(
     twin: &mut Twin,
     real: &ClusterState,
@@ -145,7 +147,8 @@ fn home(state: &ClusterState, stopped: &Stopped) -> Option<NodeName> {
     Some(state.nodes.get(&instance.primary)?.name.clone())
 }
 
-/// Marks the nodes offline, and fails each instance over: the largest first, to the emptiest node.
+/// Marks the failed nodes offline and fails the instances over, the largest first. Instances
+/// without a secondary go to the node with the most free memory.
 async fn act_as_operator(
     twin: &mut Twin,
     (real, now): (&ClusterState, &ClusterState),

@@ -26,19 +26,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Machine, MachineNumber, OOB_PROGRAM, Surroundings};
 
-/// The same question gets the same answer.
+/// Fixed, so that the same scenario always gives the same forecast.
 const SEED: u64 = 1;
 
-/// Between two looks, in simulated time; the precision of the times in the result.
+/// In simulated time. It determines the precision of the times in the forecast.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// How long, in simulated time, anything may take that must happen.
+/// Timeout, in simulated time, for setup steps that are expected to succeed.
 const SOON: Duration = Duration::from_secs(600);
 
-/// Jobs at once; the queue holds, and remembers, some thousand.
+/// Number of jobs submitted at once. The queue holds and remembers a few thousand.
 const BATCH: usize = 1_000;
 
-/// The simulated clocks begin later than this.
+/// A creation time that is before the start of the simulated clocks.
 const LONG_AGO: Timestamp = Timestamp(0);
 
 pub(super) struct Twin {
@@ -51,7 +51,8 @@ fn broken(what: &str) -> DaemonError {
 }
 
 impl Twin {
-    /// Only the groups of the failing nodes get their instances: no failover leaves a group.
+    /// Builds a copy of the cluster. Instances are copied only in the groups of the failing nodes,
+    /// because a failover never leaves its group.
     pub(super) async fn of(kept: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
         let real = &kept.state;
         let (Some(cluster), Some(master)) = (&real.cluster, real.master) else {
@@ -73,7 +74,8 @@ impl Twin {
         Ok(twin)
     }
 
-    /// The master comes first. Each has as much free memory as its original once the guests run.
+    /// Adds the machines, the master first. Each has as much free memory as the real node once its
+    /// guests are running.
     fn add_machines(
         &mut self,
         real: &ClusterState,
@@ -100,7 +102,7 @@ impl Twin {
         }
     }
 
-    /// At first only the real voters are candidates, so that the same nodes vote.
+    /// Bootstraps the cluster. Only the real voters start as candidates, so the same nodes vote.
     async fn start(&mut self, kept: &KeptLog, real: &Cluster) -> Result<(), DaemonError> {
         let state = &kept.state;
         let node = |machine: &Machine| {
@@ -156,7 +158,7 @@ impl Twin {
         }
     }
 
-    /// What would have kept the instances from being created.
+    /// Copies the remaining settings, which would have prevented the creation of the instances.
     async fn adopt_settings(
         &mut self,
         state: &ClusterState,
@@ -185,7 +187,7 @@ impl Twin {
         for node in state.nodes.values().filter(|node| node.offline) {
             self.cut_power(node.uuid).await;
         }
-        // The other candidates get the log, and all nodes report their memory.
+        // Give the other candidates time to get the log, and all nodes time to report their memory.
         self.until(Duration::from_secs(15), |_| false).await.map(drop)
     }
 
@@ -201,7 +203,7 @@ impl Twin {
 
     async fn boot(&mut self, at: usize) -> Result<(), DaemonError> {
         self.machines[at].crash();
-        // The tasks of the old boot go when they are polled next.
+        // Let the tasks of the old boot be polled once, which drops them.
         sleep(Duration::from_millis(1)).await;
         let holders = self.machines.iter().filter(|it| it.holds_log).map(Machine::id);
         let holders: Vec<_> = holders.collect();
@@ -227,12 +229,12 @@ impl Twin {
         self.master()?.store()
     }
 
-    /// `None` while there is no master.
+    /// Returns the master's state, or `None` while there is no master.
     pub(super) fn state(&self) -> Option<Snapshot> {
         self.store().map(Store::snapshot)
     }
 
-    /// A master that has lost its majority does not step down, but it can do nothing.
+    /// Whether there is a master with a majority. A master that loses it does not step down.
     pub(super) async fn has_majority(&self) -> bool {
         match self.store() {
             Some(store) => store.read_index(Duration::from_secs(5)).await.is_ok(),
@@ -240,7 +242,8 @@ impl Twin {
         }
     }
 
-    /// Lets a moment pass. Daemons that get the log or give it up restart, as real ones do.
+    /// Advances the simulation by one poll interval. Daemons that join or leave the Raft group are
+    /// restarted, as in a real cluster.
     pub(super) async fn tick(&mut self) -> Result<(), DaemonError> {
         for at in 0..self.machines.len() {
             if !self.machines[at].is_down() && self.machines[at].must_change() {
@@ -252,7 +255,7 @@ impl Twin {
         Ok(())
     }
 
-    /// Whether the condition came true within `time`.
+    /// Runs the simulation until `condition` holds. Returns `false` on timeout.
     async fn until(
         &mut self,
         time: Duration,
@@ -268,7 +271,7 @@ impl Twin {
         Ok(true)
     }
 
-    /// Runs each opcode as a job, and says how it has ended within `time`.
+    /// Runs each opcode as a job and returns the outcomes. `timeout` applies to each batch.
     pub(super) async fn run(
         &mut self,
         ops: Vec<OpRequest>,
@@ -307,7 +310,7 @@ impl Twin {
     }
 }
 
-/// An instance that can go where the real one can.
+/// Returns the opcode that creates a fake instance with the same failover options as `instance`.
 fn creation(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> InstanceCreate {
     let name = |node: NodeUuid| real.nodes.get(&node).map(|node| node.name.clone());
     let secondary = instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name));
