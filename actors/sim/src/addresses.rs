@@ -31,15 +31,15 @@ impl Addresses {
     /// Returns the machines that currently have the address.
     pub fn up(&self) -> BTreeMap<NodeUuid, MasterIp> {
         let now = Instant::now();
-        self.with(|world| {
-            let there = world.up.iter().filter(|(_, (_, until))| *until > now);
-            there.map(|(node, (address, _))| (*node, address.clone())).collect()
+        self.with(|state| {
+            let unexpired = state.up.iter().filter(|(_, (_, expires_at))| *expires_at > now);
+            unexpired.map(|(node, (address, _))| (*node, address.clone())).collect()
         })
     }
 
     /// Makes the interface `name` missing on all machines.
     pub fn lose_interface(&self, name: &str) {
-        self.with(|world| world.missing = Some(name.to_owned()));
+        self.with(|state| state.missing = Some(name.to_owned()));
     }
 
     /// Returns the view of one machine.
@@ -54,15 +54,15 @@ pub(super) struct MachineAddresses {
 }
 
 impl MachineAddresses {
-    fn put(&self, address: &MasterIp, term: Duration) -> BoxFuture<'static, Result<(), Fault>> {
-        let put = self.all.with(|world| {
-            if address.netdev.is_some() && address.netdev == world.missing {
+    fn put(&self, address: &MasterIp, lifetime: Duration) -> BoxFuture<'static, Result<(), Fault>> {
+        let result = self.all.with(|state| {
+            if address.netdev.is_some() && address.netdev == state.missing {
                 return Err(Fault::new(FaultCode::EnvironmentError, "no such interface"));
             }
-            world.up.insert(self.node, (address.clone(), Instant::now() + term));
+            state.up.insert(self.node, (address.clone(), Instant::now() + lifetime));
             Ok(())
         });
-        Box::pin(std::future::ready(put))
+        Box::pin(std::future::ready(result))
     }
 }
 
@@ -70,22 +70,22 @@ impl MasterAddress for MachineAddresses {
     fn take<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        self.put(address, term)
+        self.put(address, lifetime)
     }
 
     fn keep<'a>(
         &'a self,
         address: &'a MasterIp,
-        term: Duration,
+        lifetime: Duration,
         _announce: bool,
     ) -> BoxFuture<'a, Result<(), Fault>> {
-        self.put(address, term)
+        self.put(address, lifetime)
     }
 
     fn release<'a>(&'a self, _address: &'a MasterIp) -> BoxFuture<'a, Result<(), Fault>> {
-        self.all.with(|world| world.up.remove(&self.node));
+        self.all.with(|state| state.up.remove(&self.node));
         Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -21,7 +21,9 @@ pub struct SimAuthority;
 
 fn digest(parts: &[&[u8]]) -> Vec<u8> {
     let mut hasher = Sha256::new();
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize().to_vec()
 }
 
@@ -70,17 +72,17 @@ impl CertificateSigner for SimAuthority {
         let Some(signing) = &state.trust.signing else {
             return Err(SignError { reason: "the cluster has no authority".into() });
         };
-        let by = signing.fingerprint.as_bytes();
+        let issuer = signing.fingerprint.as_bytes();
         let role = role.as_str().as_bytes();
-        Ok(vec![digest(&[by, role, id.as_bytes(), csr_der])])
+        Ok(vec![digest(&[issuer, role, id.as_bytes(), csr_der])])
     }
 
     fn new_authority(
         &self,
         state: &ClusterState,
     ) -> Result<(AuthorityRecord, SealedSecret), SignError> {
-        let present = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
-        let cross = present.ok_or_else(|| SignError { reason: "there is no authority".into() })?;
+        let current = state.trust.signing.as_ref().map(|signing| signing.certificate.clone());
+        let cross = current.ok_or_else(|| SignError { reason: "there is no authority".into() })?;
         let number = 1 + state.revision.0 as usize;
         let authority = record(number, cross);
         let name = SecretName::authority(&authority.fingerprint);
@@ -109,10 +111,10 @@ impl CertificateSigner for SimAuthority {
 
     fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
         let expected = state.trust.key_generation;
-        let again = state
+        let resealed = state
             .secrets
             .iter()
             .map(|(name, old)| (name.clone(), seal(expected.next(), &mask(&old.sealed))));
-        Ok(TrustChange::KeyRotate { expected, secrets: again.collect() })
+        Ok(TrustChange::KeyRotate { expected, secrets: resealed.collect() })
     }
 }

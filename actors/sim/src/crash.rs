@@ -55,17 +55,17 @@ impl CrashSchedule {
         self.armed().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
     }
 
-    pub(super) fn at_disk(&self, machine: MachineNumber, used_for: DiskUse, moment: Moment) {
+    pub(super) fn at_disk(&self, machine: MachineNumber, used_for: DiskUse, phase: Moment) {
         self.pass(|plan| {
-            let is_victims = plan.victim == machine;
-            is_victims.then(|| format!("{moment:?} a flush of the {used_for:?}"))
+            let is_victim = plan.victim == machine;
+            is_victim.then(|| format!("{phase:?} a flush of the {used_for:?}"))
         });
     }
 
     /// The crash hook for effects in the fake hypervisor and storage.
     pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> Verdict {
-        let dies = self.pass(|_| Some(format!("{point:?} {effect:?}")));
-        match dies {
+        let fired_plan = self.pass(|_| Some(format!("{point:?} {effect:?}")));
+        match fired_plan {
             Some(CrashPlan { acts_itself: true, .. }) => Verdict::Hang,
             Some(_) | None => Verdict::Go,
         }

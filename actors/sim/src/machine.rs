@@ -65,13 +65,13 @@ impl Surroundings {
         let schedule = CrashSchedule::default();
         let guests = FakeWorld::in_memory();
         let disks = FakeStore::in_memory();
-        let at_guests = schedule.clone();
+        let guest_schedule = schedule.clone();
         guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            at_guests.at_effect(&effect, point)
+            guest_schedule.at_effect(&effect, point)
         })));
-        let at_disks = schedule.clone();
+        let disk_schedule = schedule.clone();
         disks.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            at_disks.at_effect(&effect, point)
+            disk_schedule.at_effect(&effect, point)
         })));
         let network = SimNetwork::new(seed, config);
         let begun = Instant::now();
@@ -134,13 +134,13 @@ impl Machine {
         node: NodeUuid,
         name: NodeName,
         master: NodeUuid,
-        around: &Surroundings,
+        env: &Surroundings,
     ) -> Self {
         let disk = |used_for| SimDisk {
             machine: number,
             used_for,
             bytes: FaultyDisk::in_memory(),
-            schedule: around.schedule.clone(),
+            schedule: env.schedule.clone(),
         };
         Self {
             number,
@@ -187,13 +187,13 @@ impl Machine {
     }
 
     /// Creates the platform for the next boot, with its wall clock at the current simulated time.
-    pub fn platform(&mut self, around: &Surroundings) -> Platform {
+    pub fn platform(&mut self, env: &Surroundings) -> Platform {
         self.boots += 1;
-        let seed = derived_seed(around.seed, self.name.as_str(), self.boots);
+        let seed = derived_seed(env.seed, self.name.as_str(), self.boots);
         let platform = Platform::simulated(seed);
-        let so_far = i64::try_from(around.begun.elapsed().as_micros()).unwrap_or(i64::MAX);
+        let elapsed_us = i64::try_from(env.begun.elapsed().as_micros()).unwrap_or(i64::MAX);
         if let Some(sim) = platform.sim_node() {
-            sim.jump_clock(so_far);
+            sim.jump_clock(elapsed_us);
         }
         platform
     }
@@ -201,22 +201,21 @@ impl Machine {
     /// Starts the daemon and gives it the addresses of the Raft `members`.
     pub async fn boot(
         &mut self,
-        around: &Surroundings,
+        env: &Surroundings,
         plan: Option<CrashPlan>,
-        holders: &[NodeId],
+        members: &[NodeId],
     ) -> Result<(), DaemonError> {
-        let platform = self.platform(around);
-        let boot =
-            BootId(derived_uuid(around.seed, "boot", self.boots * 1000 + self.number.0 as u64));
+        let platform = self.platform(env);
+        let boot = BootId(derived_uuid(env.seed, "boot", self.boots * 1000 + self.number.0 as u64));
         let power = Power {
-            network: around.network.clone(),
+            network: env.network.clone(),
             node: self.id(),
             sim: platform.sim_node().expect("the platform is simulated"),
             disks: [self.log.bytes.clone(), self.journal.bytes.clone()],
         };
-        around.management.started(self.name.as_str(), power.clone());
+        env.management.started(self.name.as_str(), power.clone());
         if let Some(plan) = plan {
-            around.schedule.arm(plan, power.clone());
+            env.schedule.arm(plan, power.clone());
         }
         let (leave, left) = watch::channel(false);
         let candidate = self
@@ -229,15 +228,15 @@ impl Machine {
             boot,
             master: master.clone(),
             candidate,
-            node_config: self.node_config(around, &power, leave.clone(), master),
+            node_config: self.node_config(env, &power, leave.clone(), master),
             leave,
             distrust: self.distrust.subscribe(),
         };
         let assembly = Assembly::start(parts).await?;
         let role = if self.holds_log { Role::Candidate } else { Role::Node };
-        let link = around.network.start(self.id(), role, boot, assembly.system().inbound());
-        for other in holders.iter().filter(|other| **other != self.id()) {
-            link.know(*other, vec![around.network.addr(*other)]);
+        let link = env.network.start(self.id(), role, boot, assembly.system().inbound());
+        for other in members.iter().filter(|other| **other != self.id()) {
+            link.know(*other, vec![env.network.addr(*other)]);
         }
         self.log_in_use = self.holds_log;
         let running = self.running.insert(Running { assembly, power, left });
@@ -256,16 +255,16 @@ impl Machine {
 
     fn node_config(
         &self,
-        around: &Surroundings,
+        env: &Surroundings,
         power: &Power,
         leave: watch::Sender<bool>,
         master: watch::Sender<NodeUuid>,
     ) -> NodeConfig {
         let journal = self.journal.clone();
         let open = move || journal.open_log().expect("a medium in memory does not fail");
-        let hypervisor = FakeHypervisor::new(&around.guests, self.name.as_str());
-        let storage = FakeStorage::new(&around.disks, self.name.as_str());
-        let mirrored = FakeStorage::mirrored(&around.disks, self.name.as_str());
+        let hypervisor = FakeHypervisor::new(&env.guests, self.name.as_str());
+        let storage = FakeStorage::new(&env.disks, self.name.as_str());
+        let mirrored = FakeStorage::mirrored(&env.disks, self.name.as_str());
         NodeConfig {
             name: self.name.clone(),
             journal: Medium::Backend(format!("{}.journal", self.name).into(), Arc::new(open)),
@@ -285,8 +284,8 @@ impl Machine {
                 distrust: self.distrust.clone(),
                 leave,
             }),
-            programs: Arc::new(around.management.clone()),
-            master_address: Arc::new(around.addresses.of(self.node)),
+            programs: Arc::new(env.management.clone()),
+            master_address: Arc::new(env.addresses.of(self.node)),
             scripts: Arc::new(self.scripts.clone()),
             state_dir: PathBuf::from(format!("/simulated/{}", self.name)),
             content: Content::new(Arc::new(Inline), ImagePaths::anywhere()),
@@ -296,20 +295,20 @@ impl Machine {
 
     /// Returns the hook that crashes the node agent once, at the planned point of a call.
     fn crash_points(&self, power: Power) -> CrashPoints {
-        let wanted = self.agent_crash.clone();
+        let planned = self.agent_crash.clone();
         CrashPoints::new(move |at, call| {
-            let mut wanted = wanted.lock().unwrap_or_else(PoisonError::into_inner);
-            if *wanted != Some(CrashSpec { call, at }) {
+            let mut planned = planned.lock().unwrap_or_else(PoisonError::into_inner);
+            if *planned != Some(CrashSpec { call, at }) {
                 return Verdict::Go;
             }
-            *wanted = None;
+            *planned = None;
             power.cut();
             Verdict::Hang
         })
     }
 
-    pub fn slow_flushes(&self, takes: Duration) {
-        self.log.bytes.slow_syncs(takes);
+    pub fn slow_flushes(&self, duration: Duration) {
+        self.log.bytes.slow_syncs(duration);
     }
 
     pub fn fill_log_disk(&self, bytes: Option<u64>) {

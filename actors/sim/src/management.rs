@@ -58,8 +58,8 @@ impl Management {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
     }
 
-    fn with<T>(&self, look: impl FnOnce(&mut Machines) -> T) -> T {
-        look(&mut self.machines.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, f: impl FnOnce(&mut Machines) -> T) -> T {
+        f(&mut self.machines.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the requests to the helper, such as `power-off node2.example`.
@@ -104,12 +104,12 @@ impl Management {
 
     /// Executes a request to the helper and returns its stdout.
     async fn answer(&self, action: &str, name: &str) -> Result<String, HelperError> {
-        let is_mute = self.with(|machines| {
+        let is_unresponsive = self.with(|machines| {
             machines.asked.push(format!("{action} {name}"));
             machines.mute.contains(name)
         });
         match action {
-            _ if is_mute => Err(HelperError::NoAnswer),
+            _ if is_unresponsive => Err(HelperError::NoAnswer),
             "power-off" => {
                 self.switch_off(name).await;
                 Ok(String::new())
@@ -127,9 +127,9 @@ impl Management {
 impl CommandRunner for Management {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         async move {
-            assert_eq!(command.program(), Path::new(OOB_PROGRAM), "the only program there is");
-            let text = |nth: usize| command.arguments()[nth].to_string_lossy().into_owned();
-            match self.answer(&text(0), &text(1)).await {
+            assert_eq!(command.program(), Path::new(OOB_PROGRAM), "only the helper exists");
+            let argument = |nth: usize| command.arguments()[nth].to_string_lossy().into_owned();
+            match self.answer(&argument(0), &argument(1)).await {
                 Ok(stdout) => Ok(Output { stdout: stdout.into(), stderr: Vec::new() }),
                 Err(error) => Err(CommandError::Failed {
                     command_line: command.line(),
@@ -147,6 +147,6 @@ impl CommandRunner for Management {
         _command: Command,
         _log: &Path,
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>> {
-        unreachable!("a helper ends")
+        unreachable!("the helper is never run as a daemon")
     }
 }

@@ -22,7 +22,7 @@ impl Power {
     }
 
     /// Like [`Power::cut`], but `tear_seed` decides which unflushed sectors reach the disks.
-    pub fn cut_torn(&self, torn_by: Option<u64>) {
+    pub fn cut_torn(&self, tear_seed: Option<u64>) {
         if self.sim.is_crashed() {
             return;
         }
@@ -30,7 +30,7 @@ impl Power {
         self.network.crash(self.node);
         self.sim.crash();
         for disk in &self.disks {
-            disk.lose_power(torn_by).expect("a medium in memory does not fail");
+            disk.lose_power(tear_seed).expect("a medium in memory does not fail");
         }
     }
 

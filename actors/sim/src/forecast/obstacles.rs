@@ -8,8 +8,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::forecast::{Obstacle, Scenario};
 use gantry_model::opcodes::OpCode;
 
-fn obstacle(why: impl Into<String>, advice: impl Into<String>) -> Obstacle {
-    Obstacle { why: why.into(), advice: advice.into() }
+fn obstacle(reason: impl Into<String>, advice: impl Into<String>) -> Obstacle {
+    Obstacle { why: reason.into(), advice: advice.into() }
 }
 
 pub(super) fn no_master() -> Obstacle {
@@ -42,53 +42,57 @@ pub(super) fn in_storage(
 ) -> Option<Obstacle> {
     let template = instance.disk_template;
     let Some(secondary) = instance.secondary.and_then(|node| real.nodes.get(&node)) else {
-        let why = format!("no other node has the disks ({template})");
+        let reason = format!("no other node has the disks ({template})");
         let advice =
             "convert them with `gnt-instance modify -t drbd -n NODE`, or to shared storage";
-        return (!template.is_everywhere()).then(|| obstacle(why, advice));
+        return (!template.is_everywhere()).then(|| obstacle(reason, advice));
     };
     if secondary.offline || secondary.is_closed() || scenario.failing.contains(&secondary.name) {
-        let why = format!("the secondary node {} is down or out of service", secondary.name);
-        return Some(obstacle(why, "choose another one with `gnt-instance replace-disks -n NODE`"));
+        let reason = format!("the secondary node {} is down or out of service", secondary.name);
+        return Some(obstacle(
+            reason,
+            "choose another one with `gnt-instance replace-disks -n NODE`",
+        ));
     }
-    let why = "the secondary node lacks data, which a failover would lose";
+    let reason = "the secondary node lacks data, which a failover would lose";
     let is_degraded = scenario.degraded.contains(&instance.name);
-    is_degraded.then(|| obstacle(why, "do what `gnt-instance info` says about the disks"))
+    is_degraded.then(|| obstacle(reason, "do what `gnt-instance info` says about the disks"))
 }
 
 /// Explains why the simulated master has not failed over an instance whose storage allows it.
 pub(super) fn not_automatic(
     real: &ClusterState,
-    twin: &ClusterState,
+    simulated: &ClusterState,
     instance: &Instance,
 ) -> Obstacle {
     let Some(cluster) = &real.cluster else { return no_master() };
-    let home = real.name_of_node(instance.primary);
-    let has_switch =
-        real.nodes.get(&instance.primary).and_then(|it| real.oob_program(it)).is_some();
-    let switch = format!("`gnt-node modify --node-parameters oob_program=PROGRAM {home}`");
+    let primary = real.name_of_node(instance.primary);
+    let has_oob =
+        real.nodes.get(&instance.primary).and_then(|node| real.oob_program(node)).is_some();
+    let set_oob = format!("`gnt-node modify --node-parameters oob_program=PROGRAM {primary}`");
     let enable = "`gnt-cluster modify --auto-failover yes`";
-    match (cluster.settings.auto_failover, has_switch) {
+    match (cluster.settings.auto_failover, has_oob) {
         (false, false) => {
-            return obstacle("automatic failover is off", format!("run {switch} and {enable}"));
+            return obstacle("automatic failover is off", format!("run {set_oob} and {enable}"));
         }
         (false, true) => return obstacle("automatic failover is off", format!("run {enable}")),
         (true, false) => {
             return obstacle(
-                format!("nothing can confirm that {home} is off"),
-                format!("run {switch}"),
+                format!("nothing can confirm that {primary} is off"),
+                format!("run {set_oob}"),
             );
         }
         (true, true) => {}
     }
-    if let Some(why) = real.why_it_stays(instance) {
-        return obstacle(why, "run `gnt-instance modify -B auto_balance=true`");
+    if let Some(reason) = real.why_it_stays(instance) {
+        return obstacle(reason, "run `gnt-instance modify -B auto_balance=true`");
     }
-    let is_its = |op: &OpCode| match op {
+    let is_its_failover = |op: &OpCode| match op {
         OpCode::InstanceFailover(op) => op.instance_name == instance.name,
         _ => false,
     };
-    let ops = twin.jobs.values().flat_map(|job| &job.ops).filter(|op| is_its(&op.input.op));
+    let ops =
+        simulated.jobs.values().flat_map(|job| &job.ops).filter(|op| is_its_failover(&op.input.op));
     match ops.filter_map(|op| op.fault.as_ref()).next_back() {
         Some(fault) => refused(fault),
         None => obstacle(

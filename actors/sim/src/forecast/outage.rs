@@ -35,107 +35,114 @@ const STACK_BYTES: usize = 32 << 20;
 
 /// Simulates `scenario` on a separate thread, because a simulation needs its own runtime and clock.
 pub async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
-    let (send, result) = tokio::sync::oneshot::channel();
+    let (result_tx, result_rx) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
-    let playing = move || drop(send.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));
-    thread.spawn(playing).map_err(DaemonError::part("start a thread"))?;
-    result.await.map_err(DaemonError::part("the simulation has crashed"))?
+    let run = move || drop(result_tx.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));
+    thread.spawn(run).map_err(DaemonError::part("start a thread"))?;
+    result_rx.await.map_err(DaemonError::part("the simulation has crashed"))?
 }
 
 async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
-    let mut kept = read_state(&scenario.state)?;
+    let mut saved = read_state(&scenario.state)?;
     for name in &scenario.user_down {
-        let id = kept.state.instance_names.get(name).copied();
-        if let Some(instance) = id.and_then(|id| kept.state.instances.get_mut(&id)) {
+        let id = saved.state.instance_names.get(name).copied();
+        if let Some(instance) = id.and_then(|id| saved.state.instances.get_mut(&id)) {
             std::sync::Arc::make_mut(instance).admin_state = AdminState::Down;
         }
     }
-    let real = &kept.state;
-    let mut twin = Twin::of(&kept, scenario).await?;
-    let failing = |node| real.nodes.get(&node).filter(|it| scenario.failing.contains(&it.name));
+    let real = &saved.state;
+    let mut sim = Twin::of(&saved, scenario).await?;
+    let failing = |node| real.nodes.get(&node).filter(|node| scenario.failing.contains(&node.name));
     let up = real.instance_names.values().filter_map(|id| real.instances.get(id));
     let up: Vec<&Instance> =
-        up.filter(|it| it.admin_state == AdminState::Up).map(AsRef::as_ref).collect();
-    let stop = |it: &&Instance| {
-        let name = it.name.clone();
-        let node = failing(it.primary)?.name.clone();
+        up.filter(|instance| instance.admin_state == AdminState::Up).map(AsRef::as_ref).collect();
+    let stop = |instance: &&Instance| {
+        let name = instance.name.clone();
+        let node = failing(instance.primary)?.name.clone();
         Some(Stopped { name, node, new_node: None, after: None, obstacle: None })
     };
-    let loses_replica =
-        |it: &&&Instance| failing(it.primary).is_none() && it.secondary.and_then(failing).is_some();
+    let loses_replica = |instance: &&&Instance| {
+        failing(instance.primary).is_none() && instance.secondary.and_then(failing).is_some()
+    };
     let mut forecast = Forecast {
         master: None,
         election: None,
         stopped: up.iter().filter_map(stop).collect(),
-        unprotected: up.iter().filter(loses_replica).map(|it| it.name.clone()).collect(),
+        unprotected: up
+            .iter()
+            .filter(loses_replica)
+            .map(|instance| instance.name.clone())
+            .collect(),
     };
     for node in real.nodes.keys().filter(|node| failing(**node).is_some()) {
-        twin.cut_power(*node).await;
+        sim.cut_power(*node).await;
     }
-    leave_alone(&mut twin, real, &mut forecast).await?;
-    let has_majority = twin.has_majority().await;
-    let Some(left_alone) = twin.state().filter(|_| has_majority) else {
+    leave_alone(&mut sim, real, &mut forecast).await?;
+    let has_majority = sim.has_majority().await;
+    let Some(unattended_state) = sim.state().filter(|_| has_majority) else {
         forecast.master = None;
         forecast.election = None;
-        forecast.stopped.iter_mut().for_each(|it| it.obstacle = Some(obstacles::no_master()));
+        for stopped in &mut forecast.stopped {
+            stopped.obstacle = Some(obstacles::no_master());
+        }
         return Ok(forecast);
     };
-    let mut by_hand = Vec::new();
-    for stopped in forecast.stopped.iter_mut().filter(|it| it.new_node.is_none()) {
+    let mut manual = Vec::new();
+    for stopped in forecast.stopped.iter_mut().filter(|stopped| stopped.new_node.is_none()) {
         let Some(instance) = real.instance_by_name(&stopped.name) else { continue };
         stopped.obstacle = obstacles::in_storage(real, instance, scenario);
         if stopped.obstacle.is_none() {
-            stopped.obstacle = Some(obstacles::not_automatic(real, &left_alone, instance));
-            by_hand.push((instance.as_ref(), stopped));
+            stopped.obstacle = Some(obstacles::not_automatic(real, &unattended_state, instance));
+            manual.push((instance.as_ref(), stopped));
         }
     }
-    if !by_hand.is_empty() {
-        act_as_operator(&mut twin, (real, &left_alone), scenario, by_hand).await?;
+    if !manual.is_empty() {
+        act_as_operator(&mut sim, real, &unattended_state, scenario, manual).await?;
     }
     Ok(forecast)
 }
 
 /// Runs the cluster without intervention, and records the master and when each instance restarts.
 async fn leave_alone(
-    twin: &mut Twin,
+    sim: &mut Twin,
     real: &ClusterState,
     forecast: &mut Forecast,
 ) -> Result<(), DaemonError> {
-    let begun = Instant::now();
-    let since = || Millis(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX));
-    let is_automatic = real.cluster.as_ref().is_some_and(|it| it.settings.auto_failover);
-    let may_move = |it: &Stopped| {
-        let instance = real.instance_by_name(&it.name);
+    let start = Instant::now();
+    let elapsed = || Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
+    let is_automatic = real.cluster.as_ref().is_some_and(|cluster| cluster.settings.auto_failover);
+    let may_move = |stopped: &Stopped| {
+        let instance = real.instance_by_name(&stopped.name);
         is_automatic
-            && it.after.is_none()
-            && instance.is_some_and(|it| real.why_it_stays(it).is_none())
+            && stopped.after.is_none()
+            && instance.is_some_and(|instance| real.why_it_stays(instance).is_none())
     };
-    while begun.elapsed() < if forecast.stopped.iter().any(may_move) { ALONE } else { ELECTION } {
-        twin.tick().await?;
-        let state = twin.state();
+    while start.elapsed() < if forecast.stopped.iter().any(may_move) { ALONE } else { ELECTION } {
+        sim.tick().await?;
+        let state = sim.state();
         let master = state.as_ref().and_then(|state| state.nodes.get(&state.master?));
         forecast.master = master.map(|node| node.name.clone());
         let Some(state) = state.as_ref() else { continue };
         if state.master != real.master && forecast.election.is_none() {
-            forecast.election = Some(since());
+            forecast.election = Some(elapsed());
         }
-        let has_moved = |it: &&mut Stopped| {
-            it.after.is_none() && home(state, it).is_some_and(|node| node != it.node)
+        let has_moved = |stopped: &&mut Stopped| {
+            stopped.after.is_none() && home(state, stopped).is_some_and(|node| node != stopped.node)
         };
         let moved: Vec<&mut Stopped> = forecast.stopped.iter_mut().filter(has_moved).collect();
         if moved.is_empty() {
             continue;
         }
         let running =
-            twin.around.guests.running().await.map_err(DaemonError::part("list guests"))?;
-        for it in moved {
-            let id = state.instance_names.get(&it.name);
-            let node = home(state, it);
-            let world = node.as_ref().map(|node| world_name(node.as_str()));
+            sim.around.guests.running().await.map_err(DaemonError::part("list guests"))?;
+        for stopped in moved {
+            let id = state.instance_names.get(&stopped.name);
+            let node = home(state, stopped);
+            let world_node = node.as_ref().map(|node| world_name(node.as_str()));
             let mut guests = running.iter().filter(|guest| Some(&guest.instance) == id);
-            if guests.any(|guest| guest.executes && Some(&guest.node) == world.as_ref()) {
-                it.new_node = node;
-                it.after = Some(since());
+            if guests.any(|guest| guest.executes && Some(&guest.node) == world_node.as_ref()) {
+                stopped.new_node = node;
+                stopped.after = Some(elapsed());
             }
         }
     }
@@ -150,34 +157,44 @@ fn home(state: &ClusterState, stopped: &Stopped) -> Option<NodeName> {
 /// Marks the failed nodes offline and fails the instances over, the largest first. Instances
 /// without a secondary go to the node with the most free memory.
 async fn act_as_operator(
-    twin: &mut Twin,
-    (real, now): (&ClusterState, &ClusterState),
+    sim: &mut Twin,
+    real: &ClusterState,
+    current: &ClusterState,
     scenario: &Scenario,
     mut instances: Vec<(&Instance, &mut Stopped)>,
 ) -> Result<(), DaemonError> {
-    let online =
-        scenario.failing.iter().filter(|it| now.node_by_name(it).is_some_and(|it| !it.offline));
+    let online = scenario
+        .failing
+        .iter()
+        .filter(|name| current.node_by_name(name).is_some_and(|node| !node.offline));
     let offline = |name: &NodeName| {
         let op = NodeSetParams::new(name.clone());
         NodeSetParams { offline: Some(true), force: true, auto_promote: true, ..op }.into()
     };
-    let marked = twin.run(online.map(offline).collect(), PATIENCE).await?;
+    let marked = sim.run(online.map(offline).collect(), PATIENCE).await?;
     if let Some(fault) = marked.into_iter().find_map(Result::err) {
-        instances.iter_mut().for_each(|(_, it)| it.obstacle = Some(obstacles::refused(&fault)));
+        for (_, stopped) in &mut instances {
+            stopped.obstacle = Some(obstacles::refused(&fault));
+        }
         return Ok(());
     }
-    let defaults = real.cluster.as_ref().map(|it| it.beparams.clone()).unwrap_or_default();
+    let defaults =
+        real.cluster.as_ref().map(|cluster| cluster.beparams.clone()).unwrap_or_default();
     let memory = |instance: &Instance| i64::from(instance.beparams.over(&defaults).maxmem);
-    let takers = real.nodes.values().filter(|node| {
+    let targets = real.nodes.values().filter(|node| {
         node.vm_capable
             && !node.offline
             && !node.is_closed()
             && !scenario.failing.contains(&node.name)
     });
-    let free = |name| scenario.free_memory.get(name).map_or(0, |it| it.0.cast_signed());
-    let mut free: BTreeMap<NodeUuid, i64> = takers.map(|it| (it.uuid, free(&it.name))).collect();
-    for moved in now.instances.values() {
-        if real.instance_by_name(&moved.name).is_some_and(|it| it.primary != moved.primary) {
+    let free_mib = |name| scenario.free_memory.get(name).map_or(0, |mib| mib.0.cast_signed());
+    let mut free: BTreeMap<NodeUuid, i64> =
+        targets.map(|node| (node.uuid, free_mib(&node.name))).collect();
+    for moved in current.instances.values() {
+        if real
+            .instance_by_name(&moved.name)
+            .is_some_and(|original| original.primary != moved.primary)
+        {
             free.entry(moved.primary).and_modify(|free| *free -= memory(moved));
         }
     }
@@ -187,9 +204,9 @@ async fn act_as_operator(
     let mut tried = Vec::new();
     for (instance, stopped) in instances {
         let group = real.group_of(instance.primary);
-        let nearby = free.iter().filter(|(node, _)| real.group_of(**node) == group);
-        let emptiest = nearby.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
-        let Some(target) = instance.secondary.or(emptiest).and_then(|it| real.nodes.get(&it))
+        let in_group = free.iter().filter(|(node, _)| real.group_of(**node) == group);
+        let emptiest = in_group.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
+        let Some(target) = instance.secondary.or(emptiest).and_then(|node| real.nodes.get(&node))
         else {
             stopped.obstacle = Some(obstacles::no_node());
             continue;
@@ -198,8 +215,8 @@ async fn act_as_operator(
         ops.push(failover(instance, &target.name).into());
         tried.push((stopped, target.name.clone()));
     }
-    for ((stopped, target), end) in tried.into_iter().zip(twin.run(ops, PATIENCE).await?) {
-        match end {
+    for ((stopped, target), outcome) in tried.into_iter().zip(sim.run(ops, PATIENCE).await?) {
+        match outcome {
             Ok(()) => stopped.new_node = Some(target),
             Err(fault) => stopped.obstacle = Some(obstacles::refused(&fault)),
         }

@@ -53,8 +53,8 @@ fn broken(what: &str) -> DaemonError {
 impl Twin {
     /// Builds a copy of the cluster. Instances are copied only in the groups of the failing nodes,
     /// because a failover never leaves its group.
-    pub(super) async fn of(kept: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
-        let real = &kept.state;
+    pub(super) async fn of(saved: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
+        let real = &saved.state;
         let (Some(cluster), Some(master)) = (&real.cluster, real.master) else {
             return Err(DaemonError::Input("the state has no cluster".to_owned()));
         };
@@ -63,15 +63,16 @@ impl Twin {
         let instances = groups.iter().flat_map(|group| real.instances_in(*group));
         let instances: Vec<&Instance> = instances.map(AsRef::as_ref).collect();
         let around = Surroundings::new(SEED, cluster.candidate_pool_size, SimConfig::default());
-        let mut twin = Self { around, machines: Vec::new() };
-        twin.add_machines(real, master, scenario, &instances);
-        twin.start(kept, cluster).await?;
-        let creations = instances.iter().map(|it| creation(real, it, scenario).into()).collect();
-        if let Some(fault) = twin.run(creations, SOON).await?.into_iter().find_map(Result::err) {
+        let mut sim = Self { around, machines: Vec::new() };
+        sim.add_machines(real, master, scenario, &instances);
+        sim.start(saved, cluster).await?;
+        let creations =
+            instances.iter().map(|instance| creation(real, instance, scenario).into()).collect();
+        if let Some(fault) = sim.run(creations, SOON).await?.into_iter().find_map(Result::err) {
             return Err(DaemonError::Refused { attempted: "copy an instance", fault });
         }
-        twin.adopt_settings(real, cluster).await?;
-        Ok(twin)
+        sim.adopt_settings(real, cluster).await?;
+        Ok(sim)
     }
 
     /// Adds the machines, the master first. Each has as much free memory as the real node once its
@@ -83,9 +84,10 @@ impl Twin {
         scenario: &Scenario,
         instances: &[&Instance],
     ) {
-        let defaults = real.cluster.as_ref().map(|it| it.beparams.clone()).unwrap_or_default();
+        let defaults =
+            real.cluster.as_ref().map(|cluster| cluster.beparams.clone()).unwrap_or_default();
         let mut used: BTreeMap<NodeUuid, u64> = BTreeMap::new();
-        for instance in instances.iter().filter(|it| it.admin_state == AdminState::Up) {
+        for instance in instances.iter().filter(|instance| instance.admin_state == AdminState::Up) {
             *used.entry(instance.primary).or_default() +=
                 u64::from(instance.beparams.over(&defaults).maxmem);
         }
@@ -103,14 +105,14 @@ impl Twin {
     }
 
     /// Bootstraps the cluster. Only the real voters start as candidates, so the same nodes vote.
-    async fn start(&mut self, kept: &KeptLog, real: &Cluster) -> Result<(), DaemonError> {
-        let state = &kept.state;
+    async fn start(&mut self, saved: &KeptLog, real: &Cluster) -> Result<(), DaemonError> {
+        let state = &saved.state;
         let node = |machine: &Machine| {
             let real = &state.nodes[&machine.node];
             let address = self.around.network.addr(machine.id()).to_string();
             let oob_program = state.oob_program(real).map(|_| OOB_PROGRAM.to_owned());
             Node {
-                master_candidate: kept.voters.contains(&real.uuid) && !real.witness,
+                master_candidate: saved.voters.contains(&real.uuid) && !real.witness,
                 master_capable: real.master_capable,
                 vm_capable: real.vm_capable,
                 witness: real.witness,
@@ -134,8 +136,9 @@ impl Twin {
             max_running_jobs: real.max_running_jobs,
             ..Cluster::new(real.uuid, real.name.clone(), LONG_AGO)
         };
-        let others = state.groups.values().filter(|it| it.uuid != first.group);
-        let mut deltas: Vec<_> = others.map(|it| ConfigDelta::GroupAdd(group(it).into())).collect();
+        let others = state.groups.values().filter(|other| other.uuid != first.group);
+        let mut deltas: Vec<_> =
+            others.map(|other| ConfigDelta::GroupAdd(group(other).into())).collect();
         deltas.extend(nodes.into_iter().map(|node| ConfigDelta::NodeAdd(node.into())));
         let master = first.uuid;
         let group = group(&state.groups[&first.group]);
@@ -145,11 +148,11 @@ impl Twin {
         self.boot(0).await?;
         self.machines[0].settle().await;
         self.change(deltas).await?;
-        for at in 1..self.machines.len() {
-            self.boot(at).await?;
+        for index in 1..self.machines.len() {
+            self.boot(index).await?;
         }
-        let has_voters = |twin: &Self| {
-            twin.store().is_some_and(|store| store.members().voters == [kept.voters.clone()])
+        let has_voters = |sim: &Self| {
+            sim.store().is_some_and(|store| store.members().voters == [saved.voters.clone()])
         };
         if self.until(SOON, has_voters).await? {
             Ok(())
@@ -164,20 +167,27 @@ impl Twin {
         state: &ClusterState,
         real: &Cluster,
     ) -> Result<(), DaemonError> {
-        let own = self.state().ok_or_else(|| broken("there is no master"))?;
-        let mut cluster =
-            Cluster::clone(own.cluster.as_ref().ok_or_else(|| broken("there is no cluster"))?);
+        let simulated = self.state().ok_or_else(|| broken("there is no master"))?;
+        let mut cluster = Cluster::clone(
+            simulated.cluster.as_ref().ok_or_else(|| broken("there is no cluster"))?,
+        );
         cluster.settings.auto_failover = real.settings.auto_failover;
         cluster.settings.queue_drained = real.settings.queue_drained;
         let mut deltas =
             vec![ConfigDelta::ClusterSet { expected: cluster.serial, cluster: cluster.into() }];
-        for node in state.nodes.values().filter(|it| own.nodes[&it.uuid].role() != it.role()) {
+        for node in
+            state.nodes.values().filter(|node| simulated.nodes[&node.uuid].role() != node.role())
+        {
             let change = NodeChange::role(node.role()).into();
             deltas.push(ConfigDelta::NodeChange { node: node.uuid, expected: None, change });
         }
-        let filter =
-            |it: &Arc<JobFilter>| JobFilter { watermark: own.last_job, ..JobFilter::clone(it) };
-        deltas.extend(state.filters.values().map(|it| ConfigDelta::FilterSet(filter(it).into())));
+        let copy_filter = |filter: &Arc<JobFilter>| JobFilter {
+            watermark: simulated.last_job,
+            ..JobFilter::clone(filter)
+        };
+        deltas.extend(
+            state.filters.values().map(|filter| ConfigDelta::FilterSet(copy_filter(filter).into())),
+        );
         for node in state.nodes.values().filter(|node| node.is_in_maintenance()) {
             let object = Tagged::Node(node.uuid);
             let add = vec![Node::IN_MAINTENANCE.to_owned()];
@@ -201,13 +211,13 @@ impl Twin {
         }
     }
 
-    async fn boot(&mut self, at: usize) -> Result<(), DaemonError> {
-        self.machines[at].crash();
+    async fn boot(&mut self, index: usize) -> Result<(), DaemonError> {
+        self.machines[index].crash();
         // Let the tasks of the old boot be polled once, which drops them.
         sleep(Duration::from_millis(1)).await;
-        let holders = self.machines.iter().filter(|it| it.holds_log).map(Machine::id);
-        let holders: Vec<_> = holders.collect();
-        self.machines[at].boot(&self.around, None, &holders).await
+        let members = self.machines.iter().filter(|machine| machine.holds_log).map(Machine::id);
+        let members: Vec<_> = members.collect();
+        self.machines[index].boot(&self.around, None, &members).await
     }
 
     pub(super) async fn cut_power(&mut self, node: NodeUuid) {
@@ -245,10 +255,10 @@ impl Twin {
     /// Advances the simulation by one poll interval. Daemons that join or leave the Raft group are
     /// restarted, as in a real cluster.
     pub(super) async fn tick(&mut self) -> Result<(), DaemonError> {
-        for at in 0..self.machines.len() {
-            if !self.machines[at].is_down() && self.machines[at].must_change() {
-                self.machines[at].change();
-                self.boot(at).await?;
+        for index in 0..self.machines.len() {
+            if !self.machines[index].is_down() && self.machines[index].must_change() {
+                self.machines[index].change();
+                self.boot(index).await?;
             }
         }
         sleep(LOOK).await;
@@ -258,12 +268,12 @@ impl Twin {
     /// Runs the simulation until `condition` holds. Returns `false` on timeout.
     async fn until(
         &mut self,
-        time: Duration,
-        holds: impl Fn(&Self) -> bool,
+        timeout: Duration,
+        condition: impl Fn(&Self) -> bool,
     ) -> Result<bool, DaemonError> {
-        let until = Instant::now() + time;
-        while !holds(self) {
-            if Instant::now() >= until {
+        let deadline = Instant::now() + timeout;
+        while !condition(self) {
+            if Instant::now() >= deadline {
                 return Ok(false);
             }
             self.tick().await?;
@@ -275,9 +285,9 @@ impl Twin {
     pub(super) async fn run(
         &mut self,
         ops: Vec<OpRequest>,
-        time: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Result<(), Fault>>, DaemonError> {
-        let mut ends = Vec::new();
+        let mut outcomes = Vec::new();
         for batch in ops.chunks(BATCH) {
             let running = self.master().and_then(|master| master.running.as_ref());
             let system = running.ok_or_else(|| broken("there is no master"))?.assembly.system();
@@ -289,10 +299,10 @@ impl Twin {
             let jobs = asked.await.map_err(DaemonError::part("submit jobs"))?;
             let jobs = jobs.unwrap_or_else(|fault| vec![Err(fault); batch.len()]);
             let have_ended =
-                |state: Snapshot| jobs.iter().flatten().all(|it| !state.unfinished.contains(it));
-            self.until(time, |twin| twin.state().is_some_and(have_ended)).await?;
+                |state: Snapshot| jobs.iter().flatten().all(|job| !state.unfinished.contains(job));
+            self.until(timeout, |sim| sim.state().is_some_and(have_ended)).await?;
             let state = self.state().ok_or_else(|| broken("there is no master"))?;
-            ends.extend(jobs.into_iter().map(|job| {
+            outcomes.extend(jobs.into_iter().map(|job| {
                 match state.jobs.get(&job?) {
                     Some(job) if job.status() == JobStatus::Success => Ok(()),
                     job => Err(job
@@ -306,7 +316,7 @@ impl Twin {
                 }
             }));
         }
-        Ok(ends)
+        Ok(outcomes)
     }
 }
 
