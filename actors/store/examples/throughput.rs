@@ -1,6 +1,7 @@
-//! Prints how long a durable proposal takes on one voter on a real directory: one at a time, and
-//! many at once. `cargo run -p gantry-store --example throughput [directory]`: the directory says
-//! which disk is measured; the default is one below the current directory.
+//! Measures durable proposals on a single voter with a real disk, sequentially and concurrently.
+//!
+//! Run it with `cargo run -p gantry-store --example throughput [directory]`. The directory selects
+//! the disk to measure, and defaults to the current directory.
 #![expect(clippy::print_stdout, reason = "its output is its purpose")]
 
 use std::path::{Path, PathBuf};
@@ -22,11 +23,11 @@ use gantry_wire::RequestId;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Proposals measured one after the other.
+/// Number of sequential proposals.
 const N_SEQUENTIAL: u128 = 500;
-/// Proposals offered at once.
+/// Number of concurrent proposals per round.
 const N_AT_ONCE: u128 = 1_000;
-/// How often that is done; the median counts.
+/// Number of concurrent rounds; the median is reported.
 const N_ROUNDS: u128 = 4;
 /// Long enough for any disk.
 const DEADLINE: Duration = Duration::from_secs(60);

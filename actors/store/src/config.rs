@@ -1,4 +1,4 @@
-//! What a store needs to be opened, and its limits.
+//! The configuration and limits of a store.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,146 +13,145 @@ use gantry_model::units::Timestamp;
 use crate::disk::Disk;
 use crate::forms::{RaftReply, RaftRequest};
 
-/// Most bytes of entries in one append message. Lower costs round trips while a follower catches
-/// up; higher lets one message delay heartbeats on a slow line.
+/// Maximum bytes of entries in one append request. A lower value costs round trips while a follower
+/// catches up; a higher one lets a single request delay heartbeats on a slow link.
 pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most entries in one append message. An entry is rarely below 200 bytes, so 4,096 of them fill
-/// [`APPEND_BYTES_MAX`] anyway; the limit bounds the work of decoding one message.
+/// Maximum number of entries in one append request, which bounds the work of decoding it. An entry
+/// is rarely below 200 bytes, so 4,096 of them about fill [`APPEND_BYTES_MAX`] anyway.
 pub const APPEND_ENTRIES_MAX: u64 = 4_096;
 
-/// Bytes of a snapshot in one message. Lower costs round trips; higher delays heartbeats that share
-/// the connection.
+/// Size of a snapshot chunk. A lower value costs round trips; a higher one delays the heartbeats
+/// that share the connection.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Largest snapshot that is accepted from a leader. 20,000 instances with full job history make
-/// about 100 MiB. Lower would lock out a follower of a large cluster; higher lets a faulty leader
-/// fill a follower's memory.
+/// Maximum size of a snapshot from a leader. 20,000 instances with full job history take about
+/// 100 MiB. A lower value would lock followers out of a large cluster; a higher one lets a faulty
+/// leader fill a follower's memory.
 pub const SNAPSHOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Entries applied since the last snapshot before the next one is made. Lower and a large state is
-/// written again every few seconds under load; higher and a restart replays longer (20,000 entries
-/// take about a second) and the log file grows.
+/// Number of applied entries between two snapshots. With fewer, a large state is rewritten every
+/// few seconds under load. With more, the log file grows and a restart replays for longer (20,000
+/// entries take about a second).
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
 
-/// Entries kept in the log although a snapshot covers them. A follower that was away for less than
-/// this many catches up by entries instead of a whole snapshot. Higher only costs disk.
+/// Number of entries that stay in the log although a snapshot covers them. A follower that lags by
+/// fewer catches up from the log instead of a snapshot. A higher value only costs disk space.
 pub const KEPT_ENTRIES: u64 = 5_000;
 
-/// Memory for entries of the log that were written or read last. Followers that keep up and the
-/// state machine read from here; lower sends them to the disk, higher costs resident memory: twice
-/// as much, because each entry is kept as bytes and as what they mean.
+/// Size of the cache of recently written or read log entries, which serves up-to-date followers and
+/// the state machine. A lower value causes disk reads. The resident memory is twice this size,
+/// because each entry is cached both encoded and decoded.
 pub const LOG_CACHE_BYTES: usize = 1024 * 1024;
 
-/// Memory that redb may use for pages of the log file. The hot part is its right edge, some pages;
-/// lower reads them again for every commit, higher costs resident memory for nothing.
+/// Size of redb's page cache. Only the few pages at the right edge of the B-tree are hot. A lower
+/// value rereads them for every commit; a higher one wastes resident memory.
 pub const PAGE_CACHE_BYTES: usize = 1024 * 1024;
 
-/// Operations that may wait for the log's writer. Each carries up to a batch of entries. When it is
-/// full Raft waits for the disk; lower does so at a short stall of the disk, higher only queues
-/// what would time out anyway.
+/// Length of the log writer's queue, in operations of up to one batch of entries each. When it is
+/// full, Raft waits for the disk. With a lower value a short disk stall would cause that; a higher
+/// one only queues work that would time out anyway.
 pub const WRITER_QUEUE_MAX: usize = 1_024;
 
-/// Most bytes of records in one transaction of the log. One transaction holds its pages in memory;
-/// lower and a burst needs more flushes, higher and it costs memory and latency for the first.
+/// Maximum bytes of records in one group commit, whose pages are held in memory. A lower value
+/// needs more flushes for a burst; a higher one costs memory and delays the first record.
 pub const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// How often a leader says that it is alive. With a third of the shortest election time two lost
-/// heartbeats change nothing; lower costs packets, higher forces longer elections.
+/// Interval between a leader's heartbeats. At a third of the minimum election timeout, two lost
+/// heartbeats do no harm. A lower value costs packets; a higher one needs longer election timeouts.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// Shortest silence after which a follower asks for an election. Lower and a stall of the scheduler
-/// or a slow disk deposes a healthy leader; higher and a dead one is replaced later (the budget for
-/// a leader change is 2 s).
+/// Minimum election timeout. With a lower value a scheduler stall or a slow disk deposes a healthy
+/// leader; with a higher one a dead leader is replaced later (the budget for that is 2 s).
 pub const ELECTION_MIN: Duration = Duration::from_millis(300);
 
-/// Longest silence; the spread above [`ELECTION_MIN`] keeps two followers from asking at once. It
-/// is also the leader's lease: a new leader accepts nothing sooner.
+/// Maximum election timeout. The spread above [`ELECTION_MIN`] avoids split votes. It is
+/// also the length of the leader lease: a new leader accepts no writes before it has passed.
 pub const ELECTION_MAX: Duration = Duration::from_millis(600);
 
-/// How long an append message with entries may take, the follower's flush included. The heartbeat
-/// goes its own way, so this may be longer than it: lower repeats messages to a follower with a
-/// slow disk, higher notices a lost message late.
+/// Timeout of an append request with entries, including the follower's flush. Heartbeats are sent
+/// separately, so it may exceed their interval. A lower value resends to a follower with a slow
+/// disk; a higher one notices a lost request late.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long one chunk of a snapshot may take; the last includes installing it.
+/// Timeout of one snapshot chunk. For the last chunk it includes installing the snapshot.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a receiver may ask for a snapshot from its beginning before the sender gives up for
-/// now and Raft backs off. It does when it restarts, or when another leader sends one too; lower
-/// gives up at the first restart, higher keeps a line busy with what never arrives.
+/// How often a receiver may restart a snapshot transfer before the sender gives up and Raft backs
+/// off. A receiver does so after a restart, or if another leader also sends a snapshot. A lower
+/// value gives up at the first restart; a higher one wastes bandwidth on a hopeless transfer.
 pub const SNAPSHOT_RESTARTS_MAX: u32 = 3;
 
-/// Pause before a proposal is offered again that was refused because there is no leader yet. A
-/// lease becomes valid within a round trip; lower spins, higher delays the first write after an
-/// election.
+/// Delay before retrying a proposal that was rejected because there is no leader yet. A lease
+/// becomes valid within a round trip. A lower value spins; a higher one delays the first write
+/// after an election.
 pub const PROPOSE_RETRY: Duration = Duration::from_millis(5);
 
-/// Longest wait at opening for the log to be applied again when this node is the only voter. It is
-/// normally milliseconds; after this time the store opens anyway and catches up while it serves.
+/// How long opening the store waits for the log replay if this node is the only voter. Replay
+/// normally takes milliseconds. On timeout the store opens anyway and catches up while serving.
 pub const RECOVERY_WAIT: Duration = Duration::from_secs(30);
 
-/// States that may wait to be hashed and compared with those of the other holders. Each is a clone
-/// that shares its structure, but keeps alive what changed since. Lower skips comparisons while a
-/// restart applies its log again, higher holds more old states in memory then.
+/// Maximum number of states that wait to be hashed and compared with the other Raft members. Each
+/// is a structurally shared clone that keeps old data alive. A lower value skips comparisons during
+/// the log replay after a restart; a higher one holds more old states in memory then.
 pub const POINTS_WAITING_MAX: usize = 4;
 
-/// Hashes of this node's state that are remembered for others who come to the same entry later. At
-/// one per snapshot this covers a holder that is some hundred thousand entries behind; one that is
-/// further back gets a snapshot anyway. Lower leaves a slow holder uncompared, higher costs 100
-/// bytes each.
+/// Number of state hashes that are kept for members that reach the same entry later. At one hash
+/// per snapshot this covers a lag of a few hundred thousand entries; a member further behind gets a
+/// snapshot anyway. A lower value leaves slow members unchecked; each hash costs 100 bytes.
 pub const POINTS_KEPT: usize = 16;
 
-/// How long one holder may take to tell the hash of its state. Lower counts a busy one as silent,
-/// higher delays the next round of questions.
+/// Timeout of a request for a member's state hash. A lower value treats a busy member as
+/// unreachable; a higher one delays the next round of requests.
 pub const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause between two rounds of questions for the hashes that are still missing. Lower costs
-/// messages while a holder catches up, higher finds a difference later.
+/// Delay between two rounds of requests for missing state hashes. A lower value costs messages
+/// while a member catches up; a higher one detects a divergence later.
 pub const COMPARE_RETRY: Duration = Duration::from_secs(1);
 
-/// How long one comparison goes on while too few have answered. Lower gives up while another
-/// holder restarts, higher asks a dead one for nothing; the next snapshot compares again.
+/// How long a comparison continues while too few members have answered. A lower value gives up
+/// while a member restarts; a higher one keeps asking a dead member. The next snapshot starts a new
+/// comparison.
 pub const COMPARE_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Records in one segment of the history. A segment is read as a whole to find one record, and
-/// goes as a whole when it is too old. Lower makes more files (500,000 records are 2,000 of them),
-/// higher reads more for each look at an archived job.
+/// Number of records per history segment. Segments are read and expired as a whole. A lower value
+/// creates more files (500,000 records take 2,000); a higher one reads more for each lookup of an
+/// archived job.
 pub const SEGMENT_RECORDS: u64 = 256;
 
-/// Bytes of a segment beyond which it gets no more records, however few it has: jobs with
-/// thousands of opcodes are some MiB each. Lower makes small files, higher reads more at once.
+/// Size at which a segment is closed even if it has few records, because a job with thousands of
+/// opcodes takes several MiB. A lower value creates small files; a higher one reads more at once.
 pub const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Bytes of records that wait in memory before they are written to the history; they are written
-/// with every snapshot anyway. Lower costs a flush for fewer of them, higher costs memory.
+/// Bytes of history records that are buffered before they are written. They are also written with
+/// every snapshot. A lower value costs more flushes; a higher one costs memory.
 pub const HISTORY_FLUSH_BYTES: usize = 1024 * 1024;
 
-/// Bytes of the history in one message to another holder, as soon as there are that many. Lower
-/// costs round trips, higher delays what shares the connection.
+/// Size at which a chunk of history for another member is complete. A lower value costs round
+/// trips; a higher one delays other traffic on the connection.
 pub const HISTORY_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// How long a holder may take to say which state levels its program knows. Lower counts a busy one
-/// as silent, which keeps the level where it is until it is asked again; higher delays that.
+/// Timeout of a request for the state levels that a member supports. A lower value treats a busy
+/// member as unreachable, which postpones a level upgrade; a higher one delays the next attempt.
 pub const LEVELS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long records of the history are kept at least, in the time of the log. Ganeti keeps archived
-/// jobs for 21 days (row S229). Lower forgets what people still ask for, higher costs disk.
+/// Minimum retention of history records, by log timestamps. Ganeti keeps archived jobs for 21 days.
+/// A lower value drops jobs that users still look up; a higher one costs disk space.
 pub const HISTORY_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Changes of the configuration that are kept whatever their age. Lower ends `--at` earlier in a
-/// quiet cluster, higher costs disk.
+/// Number of configuration changes that are kept regardless of their age. A lower value shortens
+/// the range of `--at` in a quiet cluster; a higher one costs disk space.
 pub const HISTORY_CHANGES_KEPT: u64 = 100_000;
 
-/// Most records of the history, whatever their age: about 2 GiB. Lower forgets the jobs of a busy
-/// cluster early, higher costs disk on every holder of the log.
+/// Maximum number of history records regardless of their age, about 2 GiB. A lower value drops the
+/// jobs of a busy cluster early; a higher one costs disk space on every Raft member.
 pub const HISTORY_RECORDS_MAX: u64 = 1_000_000;
 
-/// How long a holder may take to send a piece of its history; it reads a segment for it.
+/// Timeout of a request for a chunk of history, for which the member has to read a segment.
 pub const HISTORY_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause before the others are asked again for history that none of them had. Lower asks in vain
-/// more often, higher leaves a gap longer after one came back.
+/// Delay before asking again for history that no member had. A lower value sends more useless
+/// requests; a higher one leaves a gap for longer after a member has returned.
 pub const HISTORY_FETCH_RETRY: Duration = Duration::from_secs(2);
 
 const _: () = assert!(HEARTBEAT.as_millis() * 3 <= ELECTION_MIN.as_millis());
@@ -161,61 +160,57 @@ const _: () = assert!(ENTRY_BYTES_MAX + 64 * 1024 <= gantry_wire::FRAME_BYTES_MA
 const _: () = assert!(APPEND_BYTES_MAX <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEPT_ENTRIES < SNAPSHOT_EVERY_ENTRIES);
 
-/// The clock that entries are stamped with.
+/// The clock that timestamps log entries.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// What a store is opened with.
+/// The settings for opening a store.
 #[derive(Clone)]
 pub struct StoreConfig {
-    /// Directory of the log and the snapshot; made if it does not exist. Only named in messages
-    /// when the disk is not the real one.
+    /// The directory of the log and the snapshot, created if necessary. With a simulated disk it
+    /// only appears in messages.
     pub dir: PathBuf,
     pub node: NodeUuid,
-    /// Whether it has had this log open while others could reach it. It may have voted then, and is
-    /// not opened with a log that does not know how.
+    /// Whether this node has had the log open while other nodes could reach it. It may then have
+    /// voted, so the store refuses to open a log that has no record of its vote.
     pub in_use: bool,
-    /// How far the log had come at least when this node last acted on it. A log that ends before is
-    /// an older copy, or lacks what was still on its way: it elects only who has more.
+    /// A revision that the log had reached when this node last acted on it. A shorter log is an old
+    /// copy or lacks entries that were in flight; the node then votes only for longer logs.
     pub known: Revision,
     pub clock: Clock,
-    /// Carries requests to the other holders of the log.
+    /// Sends requests to the other Raft members.
     pub transport: Arc<dyn RaftTransport>,
-    /// Where bytes are kept.
     pub disk: DiskKind,
-    /// Which thread Raft runs on.
     pub home: Home,
-    /// Heartbeats and elections.
     pub timing: RaftTiming,
-    /// When snapshots are made.
     pub compaction: Compaction,
-    /// The state levels that this program knows: [`gantry_engine::state::STATE_LEVELS`]. Less than
-    /// that makes it behave as an older program does.
+    /// The supported state levels, normally [`gantry_engine::state::STATE_LEVELS`]. A smaller range
+    /// simulates an older version of the program.
     pub levels: Levels,
-    /// Seeds the election times. Equal seeds on two nodes make split votes likely.
+    /// Seeds the election timeouts. Equal seeds on two nodes make split votes likely.
     pub seed: u64,
 }
 
-/// Where bytes are kept.
+/// The storage backend of a store.
 #[derive(Clone)]
 pub enum DiskKind {
     /// Files in the directory.
     Real,
-    /// Something else that keeps its promises, or breaks them on purpose.
+    /// Another implementation, such as a disk with fault injection.
     Backend(Arc<dyn Disk>),
 }
 
 /// Which thread Raft runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Home {
-    /// One of its own with a single-threaded runtime, the log's writer on another: heartbeats queue
-    /// neither behind actors nor behind a flush.
+    /// A dedicated thread with a single-threaded runtime, and another one for the log writer, so
+    /// that heartbeats wait for neither actors nor flushes.
     OwnThread,
-    /// Tasks on the caller's runtime, the disk inline. With a paused clock and a single-threaded
-    /// runtime the same seed gives the same run.
+    /// Tasks on the caller's runtime, with inline disk I/O. Deterministic for a given seed if that
+    /// runtime is single-threaded and its clock is paused.
     Caller,
 }
 
-/// Heartbeats and elections.
+/// The heartbeat interval and the election timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
     /// See [`HEARTBEAT`].
@@ -232,11 +227,11 @@ impl Default for RaftTiming {
     }
 }
 
-/// When snapshots are made and what they leave of the log.
+/// When snapshots are taken, and how much of the log they leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// See [`SNAPSHOT_EVERY_ENTRIES`]. At multiples of it the holders compare their states, so it
-    /// must be the same on all of them.
+    /// See [`SNAPSHOT_EVERY_ENTRIES`]. The Raft members compare their states at multiples of
+    /// this number, so it must be the same on all of them.
     pub snapshot_every: u64,
     /// See [`KEPT_ENTRIES`].
     pub keep: u64,
@@ -248,11 +243,11 @@ impl Default for Compaction {
     }
 }
 
-/// Carries requests between the holders of the log; the daemon puts a link behind it, tests a
+/// Carries requests between Raft members. The daemon implements it with a link, and tests with a
 /// simulated network.
 pub trait RaftTransport: Send + Sync + 'static {
-    /// Sends a request and waits for the reply, at most for `timeout`. The receiver passes it to
-    /// its [`crate::Store::handle`]. Nothing here may be repeated or answered out of a cache.
+    /// Sends a request and waits up to `timeout` for the reply. The receiver passes it to
+    /// [`crate::Store::handle`]. The transport must neither retry nor answer from a cache.
     fn send(
         &self,
         to: NodeUuid,
@@ -261,19 +256,19 @@ pub trait RaftTransport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>>;
 }
 
-/// Why a request between holders of the log has no reply.
+/// Why a Raft request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// There is no way to the node now; trying again at once is useless.
+    /// The node cannot be reached, and an immediate retry is useless.
     #[error("unreachable: {reason}")]
     Unreachable {
-        /// What the link said.
+        /// The error from the link.
         reason: String,
     },
-    /// It was sent, and no reply came in time.
+    /// The request was sent, but no reply arrived in time.
     #[error("no reply in time")]
     Timeout,
-    /// It was sent, and what came back is not a reply.
+    /// The request was sent, but the reply is invalid.
     #[error("bad reply: {reason}")]
     BadReply {
         /// What is wrong with it.

@@ -1,4 +1,4 @@
-//! How a store fails. No variant repeats its source.
+//! Errors of the store.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,20 +15,20 @@ use crate::level::LevelError;
 /// Why a store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Its files cannot be used.
+    /// The store's files are unreadable or corrupt.
     #[error("cannot open the store in {}", dir.display())]
     Disk {
         dir: PathBuf,
         #[source]
         source: DiskError,
     },
-    /// The times contradict each other.
+    /// The Raft timeouts are inconsistent.
     #[error("raft timing is not usable: {reason}")]
     Timing {
         /// Which rule is broken.
         reason: String,
     },
-    /// The state was found to differ from that of the other holders.
+    /// The state has diverged from that of the other members.
     #[error(
         "the state in {} differs from that on the other nodes ({reason}); add the node again with \
          `gantry node add --readd` to give it their state",
@@ -36,10 +36,10 @@ pub enum OpenError {
     )]
     Diverged {
         dir: PathBuf,
-        /// Where it was noticed.
+        /// The entry and the nodes at which the difference was detected.
         reason: String,
     },
-    /// Another holder was still sending the log.
+    /// The log had not been fully replicated to this node yet.
     #[error("the log in {} contains only the beginning of the cluster's log", dir.display())]
     Partial { dir: PathBuf },
     /// The only voter has acted on entries that its log does not have.
@@ -49,11 +49,10 @@ pub enum OpenError {
         dir.display()
     )]
     Older { dir: PathBuf, last: Revision, known: Revision },
-    /// The program does not know the level of the log.
+    /// This binary does not support the state level of the log.
     #[error("cannot use the log in {}", dir.display())]
     Level {
         dir: PathBuf,
-        /// What is not known.
         #[source]
         source: LevelError,
     },
@@ -61,11 +60,10 @@ pub enum OpenError {
     #[error("cannot start the thread {name}")]
     Thread {
         name: &'static str,
-        /// What the system said.
         #[source]
         source: std::io::Error,
     },
-    /// Raft refused what it found, or ended while it started.
+    /// Raft rejected the stored data or stopped during startup.
     #[error("raft did not start in {}: {reason}", dir.display())]
     Raft { dir: PathBuf, reason: String },
 }
@@ -73,10 +71,10 @@ pub enum OpenError {
 /// Why something other than a proposal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// There is a log already.
+    /// The store has already been bootstrapped.
     #[error("the store already holds a cluster")]
     AlreadyInitialised,
-    /// The state machine refused.
+    /// The state machine rejected the command.
     #[error("refused by the state")]
     Refused(#[source] Fault),
     /// Proposing failed.
@@ -89,13 +87,13 @@ pub enum StoreError {
     /// This node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, where known.
+        /// The current leader, if known.
         leader: Option<NodeUuid>,
     },
     /// A leader could not confirm that it still leads.
     #[error("no quorum confirmed the leader")]
     NoQuorum,
-    /// It took too long.
+    /// The operation timed out.
     #[error("{what} did not end within {deadline:?}")]
     Timeout {
         /// What was waited for.
@@ -109,10 +107,10 @@ pub enum StoreError {
         wanted: Revision,
         reached: Revision,
     },
-    /// The members cannot be changed like this.
+    /// Raft rejected the membership change.
     #[error("cannot change the voters: {reason}")]
     Membership { reason: String },
-    /// A node is not fit to lead now. Nothing has changed.
+    /// The node cannot become a voter or the leader at present.
     #[error("node {node} cannot lead: {reason}")]
     NotFit {
         node: NodeUuid,
@@ -122,19 +120,19 @@ pub enum StoreError {
     /// The history could not be read.
     #[error("cannot read the history")]
     History(#[source] DiskError),
-    /// The store has ended.
+    /// The store has stopped.
     #[error("the store has stopped")]
     Stopped,
-    /// The store has ended because its state is not that of the other holders.
+    /// The store has stopped because its state has diverged from that of the other members.
     #[error("the store has stopped, its state is wrong: {reason}")]
     Diverged {
-        /// Where it was noticed.
+        /// The entry and the nodes at which the difference was detected.
         reason: String,
     },
-    /// The store has ended because its program does not know the level of the log.
+    /// The store has stopped because this binary does not support the state level of the log.
     #[error("the store has stopped")]
     Level(#[source] LevelError),
-    /// A node may not hold the log, because its program does not know the present level.
+    /// The node cannot become a member, because it does not support the current state level.
     #[error(
         "node {node} cannot hold the log: its program {}, the log is at state level {level}; \
          upgrade gantry on that node and try again",
@@ -145,71 +143,70 @@ pub enum StoreError {
     )]
     MemberLevel {
         node: NodeUuid,
-        /// What it knows, if it said so.
+        /// The levels that the node supports, or `None` if it did not answer.
         knows: Option<Levels>,
         level: u32,
     },
-    /// The store has ended because its disk failed; nothing more is accepted.
+    /// The store has stopped because its disk failed.
     #[error("the store has stopped, its disk failed: {reason}")]
     Storage {
-        /// What the disk said.
+        /// The disk error with its causes.
         reason: String,
     },
 }
 
-/// How a proposal failed.
+/// Why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Certainly not done: this node did not lead.
+    /// Not proposed: this node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, where known.
+        /// The current leader, if known.
         leader: Option<NodeUuid>,
     },
-    /// Certainly not done: larger than an entry may be.
+    /// Not proposed: the entry exceeds the size limit.
     #[error("an entry of {bytes} bytes exceeds the limit of {ENTRY_BYTES_MAX}")]
     TooLarge {
         /// Its encoded size.
         bytes: usize,
     },
-    /// Certainly not done: the command cannot be encoded.
+    /// Not proposed: the command cannot be encoded.
     #[error("the command cannot be encoded: {reason}")]
     NotEncodable {
-        /// What the codec said.
+        /// The codec's error message.
         reason: String,
     },
-    /// Certainly not done: it does not belong to the present level.
+    /// Not proposed: the current state level does not allow the command.
     #[error("the state does not permit it yet")]
     NotPermitted(#[source] NotPermitted),
-    /// Outcome unknown: it was accepted, and not committed in time.
+    /// Outcome unknown: the entry was accepted but not committed in time.
     #[error("not committed within {deadline:?}, outcome unknown")]
     Timeout {
         /// How long was waited.
         deadline: Duration,
     },
-    /// Outcome unknown: another leader took over while it was on its way.
+    /// Outcome unknown: another leader took over while the entry was in flight.
     #[error("the leader changed meanwhile, outcome unknown")]
     LeaderChanged {
-        /// The new one, where known.
+        /// The new leader, if known.
         leader: Option<NodeUuid>,
     },
-    /// Outcome unknown: the store ended while it was on its way, or had ended before.
+    /// Outcome unknown: the store stopped before or while the entry was in flight.
     #[error("the store has stopped, outcome unknown")]
     Stopped,
-    /// Outcome unknown, never acknowledged: this node's state is not that of the other holders.
+    /// Outcome unknown: this node's state has diverged from that of the other members.
     #[error("the store has stopped, its state is wrong: {reason}")]
     Diverged {
-        /// Where it was noticed.
+        /// The entry and the nodes at which the difference was detected.
         reason: String,
     },
-    /// Outcome unknown, never acknowledged: this node's program does not know the level of the log.
+    /// Outcome unknown: this binary does not support the state level of the log.
     #[error("the store has stopped")]
     Level(#[source] LevelError),
-    /// Outcome unknown, never acknowledged: the disk failed. Nothing more is accepted until the
-    /// store is opened again.
+    /// Outcome unknown: the disk failed. The store accepts no proposals until it is reopened.
     #[error("the store has stopped, its disk failed: {reason}")]
     Storage {
-        /// What the disk said.
+        /// The disk error with its causes.
         reason: String,
     },
 }

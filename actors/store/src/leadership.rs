@@ -1,4 +1,4 @@
-//! Who leads.
+//! This node's Raft role, and the reasons why a store stops.
 
 use std::sync::Arc;
 
@@ -10,35 +10,34 @@ use tokio::sync::watch;
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 
-/// What this node is among the holders of the log.
+/// This node's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leadership {
-    /// It leads. It may act as the master once its takeover is applied.
+    /// The node may act as the master once its takeover entry is applied.
     Leader,
-    /// It follows, or gets the log without a vote.
+    /// The node is a follower or a learner.
     Follower { leader: Option<NodeUuid> },
-    /// It stands for election.
+    /// The node is campaigning for leadership.
     Candidate,
-    /// It takes no part any more: it was shut down, or its disk failed
-    /// ([`crate::Store::failure`]).
+    /// The store was shut down or has failed (see [`crate::Store::failure`]).
     Stopped,
 }
 
-/// How a log has ended.
+/// Why a store has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogEnd {
-    /// Its disk has failed; this is what it said.
+    /// The disk failed with this error.
     Disk(String),
-    /// The cluster was recovered without it. What it has is of no use to anybody.
+    /// The cluster was recovered without this node, so its log is obsolete.
     Outdated,
-    /// It was shut down, or had a reason to take no part any more: its state is wrong, its program
-    /// too old, or the cluster was recovered without it. A restart does not help.
+    /// The store stopped deliberately: it was shut down, its state or log conflicts with that of
+    /// the other members, or it does not support the state level. A restart does not help.
     Told,
-    /// A fault of this program.
+    /// Raft stopped unexpectedly, which indicates a bug.
     Fault,
 }
 
-/// Follows what Raft says until it ends.
+/// Spawns a task that publishes this node's Raft role until Raft stops.
 pub(crate) fn watch_raft(
     raft: &Raft,
     context: &Arc<NodeContext>,

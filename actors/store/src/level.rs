@@ -1,8 +1,7 @@
-//! What this program knows of the log: the levels it was opened with, and what is beyond them.
+//! Checks that this binary supports the state level of the log.
 //!
-//! Everything that is read from a disk or from another holder passes here before it becomes an
-//! entry or a state. Deliberately absent: what belongs to which level (the engine says that), and
-//! how a replica stops ([`crate::raft`]).
+//! Every entry and snapshot from the disk or from another member passes these checks before it is
+//! used. The engine defines what each level contains, and [`crate::raft`] stops the replica.
 
 use gantry_engine::state::Entry;
 use gantry_model::levels::Levels;
@@ -10,11 +9,11 @@ use gantry_wire::ErrorChain;
 
 use crate::disk::DiskError;
 
-/// The program of this node does not know the state level that the log is at, or something in it.
-/// Nothing is guessed: the store stops, and is not opened again by a program that knows no more.
+/// This binary does not support the log's state level or one of its entries. The store stops rather
+/// than guess, and can only be reopened by a binary that supports the level.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
-    /// The log is of a newer program.
+    /// The log was written by a newer release.
     #[error(
         "this program supports state levels up to {known}, the log is at {found}: upgrade this \
          node's gantry"
@@ -22,10 +21,10 @@ pub enum LevelError {
     TooNew {
         /// The level of the log.
         found: u32,
-        /// The newest that is known.
+        /// The newest supported level.
         known: u32,
     },
-    /// The log is of an older program, whose rules are not in this one any more.
+    /// The log was written by an older release whose rules this binary no longer implements.
     #[error(
         "this program supports state levels {known} and higher, the log is at {found}: run this \
          node's previous gantry version until the level has risen"
@@ -33,27 +32,27 @@ pub enum LevelError {
     TooOld {
         /// The level of the log.
         found: u32,
-        /// The oldest that is known.
+        /// The oldest supported level.
         known: u32,
     },
-    /// It was written by a newer program, and says something that this one has no word for.
+    /// The log contains data from a newer release that this binary cannot decode.
     #[error(
         "this program supports state levels up to {known} and cannot read {what} ({detail}): \
          upgrade this node's gantry"
     )]
     Unreadable {
-        /// What: `log entry 17`.
+        /// The unreadable item, for example `log entry 17`.
         what: String,
-        /// The newest level that is known.
+        /// The newest supported level.
         known: u32,
-        /// What the codec said.
+        /// The codec's error message.
         detail: String,
     },
 }
 
 impl LevelError {
-    /// What is wrong with a state at `level` for a program that knows `levels`, if anything. Before
-    /// its first entry a state has no level.
+    /// Returns an error if `level` is not in `levels`. Level 0 is always accepted, because a state
+    /// has no level before its first entry.
     pub(crate) fn of(level: u32, levels: Levels) -> Option<Self> {
         if level > levels.newest {
             Some(Self::TooNew { found: level, known: levels.newest })
@@ -64,7 +63,7 @@ impl LevelError {
         }
     }
 
-    /// The level that a program must know to get further than this one did.
+    /// The level that a binary must support to get past this error.
     pub(crate) fn needs(&self) -> u32 {
         match self {
             Self::TooNew { found, .. } | Self::TooOld { found, .. } => *found,
@@ -73,11 +72,10 @@ impl LevelError {
     }
 }
 
-/// Reads an entry that is whole.
+/// Decodes an entry whose bytes are known to be intact.
 ///
 /// # Errors
-/// When it is not one that a program with these levels knows: it cannot be decoded, or belongs to a
-/// later level although it can.
+/// `UnknownEntry` if the entry cannot be decoded or requires a level above `levels`.
 pub(crate) fn known_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<Entry, DiskError> {
     let unknown = |detail: String| DiskError::UnknownEntry { index, detail };
     let entry: Entry =

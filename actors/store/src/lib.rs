@@ -1,13 +1,13 @@
-//! The replicated log: openraft behind a plain API, redb underneath.
+//! The replicated log, built on openraft and redb.
 //!
-//! It owns the log, the snapshot, and the applied [`ClusterState`](gantry_engine::state). Master
-//! candidates hold one [`Store`] each; together they agree on every entry, and nothing is
-//! acknowledged before a majority has it on disk. A node that is alone is a majority of one.
+//! This crate owns the log, the snapshot, and the applied [`ClusterState`](gantry_engine::state).
+//! Each master candidate has one [`Store`]. An entry is acknowledged only after a majority of the
+//! voters has it on disk; a single node is a majority of one.
 //!
-//! Who may call it: actors of the master (propose, read), the daemon (open, pass requests of peers
-//! to [`Store::handle`], carry requests to peers as [`RaftTransport`]). Deliberately absent: what a
-//! command means, who may send a request (the link checks roles), and any type of openraft or of
-//! its serialised forms: [`forms`] are ours.
+//! The master's actors propose and read. The daemon opens the store, passes requests from peers to
+//! [`Store::handle`], and implements [`RaftTransport`] for requests to peers. The engine interprets
+//! the commands, and the link checks who may send a request. No openraft type appears in the API,
+//! on disk or on the wire; [`forms`] defines the serialized types.
 
 mod config;
 pub mod disk;

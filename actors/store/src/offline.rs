@@ -1,10 +1,10 @@
-//! A log that nobody has open: read as a whole, and begun anew with what is left of it.
+//! Offline access to a log: reading it completely, and starting a new log from its state.
 //!
-//! For the day when a majority of the holders is gone, for backups, and for a new cluster made of
-//! one. Every entry counts that the log has, also one of which nobody can say any more whether it
-//! was acknowledged: one that was must not be lost, and one that was not does no harm, because who
-//! proposed it was told that its fate is unknown. Called by the daemon's commands on a state
-//! directory, never while a store runs there.
+//! This is used for recovery after the loss of a quorum, for backups, and for restoring a cluster
+//! from a backup. All entries in the log are applied, even those not known to be committed. An
+//! acknowledged entry must not be lost, and an unacknowledged one does no harm, because its
+//! proposer was told that the outcome is unknown. The daemon's commands call this module on a state
+//! directory, never while a store is running there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,58 +27,59 @@ use crate::forms::{LogIdForm, MembershipAt, MembershipForm, PayloadForm, Snapsho
 use crate::level::known_entry;
 use crate::raft::node::{Files, on_disk, open_disk, open_files};
 
-/// How far a new log begins above the end of the old one at least. Reigns are indexes, and nodes
-/// refuse one that is below what they have seen: it must be above all that was ever in the lost
-/// part. Lower could meet that of a cluster that was busy for months; higher gains nothing.
+/// Minimum gap between the end of the old log and the start of the new one. Master terms are log
+/// indexes, and nodes refuse a term below one they have seen, so the new log must start above every
+/// index in the lost part. A cluster that was busy for months could exceed a smaller gap.
 const ENTRIES_SKIPPED: u64 = 1 << 32;
 
-/// Entries for each second of [`next_generation`], so that a history which begins later is above
-/// all entries of the others. More than a log takes for long; higher makes indexes that JSON cannot
-/// hold.
+/// Log indexes reserved per second of [`next_generation`], so that a later recovery starts above
+/// all entries of earlier ones. It exceeds any sustained write rate; a higher value would produce
+/// indexes that JSON cannot represent.
 const ENTRIES_PER_SECOND: u64 = 1 << 14;
 
-/// Entries that are read at once: some megabytes. Lower costs reads, higher memory.
+/// Entries per read, a few megabytes. Trades the number of reads against memory.
 const READ_AT_ONCE: u64 = 4_096;
 
 /// What the first line of a saved state begins with.
 const DOCUMENT: &str = "gantry state";
 
-/// Version of what follows the first line: a snapshot, which has versions of its own.
+/// Version of the saved state's framing. The snapshot after the first line has its own version.
 const DOCUMENT_VERSION: u32 = 1;
 
-/// Longest first line: the longest name of a cluster, and some words.
+/// Upper bound for the first line: the longest cluster name plus some text.
 const FIRST_LINE_MAX: usize = 1024;
 
-/// All that a log has.
+/// The state that results from a whole log, with the metadata needed to continue from it.
 #[derive(Clone, Debug)]
 pub struct KeptLog {
-    /// The state after its last entry.
+    /// The state after the last entry.
     pub state: ClusterState,
     /// Index of the last entry.
     pub last: Revision,
     pub at: Timestamp,
-    /// Who voted, as far as this log knows.
+    /// The voters according to this log.
     pub voters: BTreeSet<NodeUuid>,
     term: u64,
     members: MembershipAt,
 }
 
-/// Why a new log cannot begin.
+/// Why a new log cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// Not with this state.
+    /// The cluster cannot continue from this state on this node.
     #[error("the cluster cannot continue from this state on that node")]
     State(#[source] Fault),
-    /// Its files cannot be made.
+    /// The files cannot be created.
     #[error("create the new log")]
     Open(#[from] OpenError),
 }
 
 impl KeptLog {
-    /// Reads all of a log, and writes to its history what had not got there yet.
+    /// Replays a whole log, and writes any missing records to its history.
     ///
     /// # Errors
-    /// When the log is in use, partial, corrupt, of another node, or not for this program.
+    /// `Partial` if the log is incomplete, `Level` if its state level is unsupported, `Diverged`,
+    /// or `Disk` if it is in use, corrupt or belongs to another node.
     pub fn read(config: &StoreConfig) -> Result<Self, OpenError> {
         let files = open_files(config)?;
         let read = if files.partial.is_whole() {
@@ -90,17 +91,17 @@ impl KeptLog {
         read
     }
 
-    /// Whether there is nothing in it.
+    /// Whether the state contains no cluster.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.state.cluster.is_none()
     }
 
-    /// The same as one document: a line that says what it is, then a snapshot, as holders of the
-    /// log send it to each other, with its own version and checksum.
+    /// Encodes the state as a single file: a descriptive first line, then a snapshot in the format
+    /// that members send each other, with its own version and checksum.
     ///
     /// # Errors
-    /// When it cannot be encoded.
+    /// If the state cannot be hashed or encoded.
     pub fn to_document(&self) -> Result<Bytes, DiskError> {
         let name = self.state.cluster.as_ref().map(|cluster| cluster.name.to_string());
         let first = format!(
@@ -118,7 +119,8 @@ impl KeptLog {
     /// Reads what [`KeptLog::to_document`] has written.
     ///
     /// # Errors
-    /// When it is something else, damaged, or of a version or level that is not known.
+    /// `Corrupt` if the input is damaged or not a saved state, `UnknownVersion` or `Level` if its
+    /// version or state level is unsupported.
     pub fn from_document(document: &[u8], levels: Levels) -> Result<Self, DiskError> {
         let corrupt = |detail: &str| DiskError::corrupt("the saved state", detail);
         let end = document.iter().take(FIRST_LINE_MAX).position(|byte| *byte == b'\n');
@@ -146,7 +148,7 @@ impl KeptLog {
         })
     }
 
-    /// What a running store has applied.
+    /// Wraps the applied state of a running store.
     pub(crate) fn of_running(
         state: ClusterState,
         at: Timestamp,
@@ -169,12 +171,12 @@ impl KeptLog {
         }
     }
 
-    /// Makes a new log in an empty place, with this state and `config.node` as its only holder.
-    /// Holders of the old one are not believed by those of the new. `address` is where the node
-    /// listens from now on, if that is another place.
+    /// Creates a new log in an empty directory, with this state and `config.node` as the only
+    /// member. Members of the new log reject those of the old one. `address` is the node's new
+    /// listen address, if it has changed.
     ///
     /// # Errors
-    /// When the node is none of the cluster, or the disk fails.
+    /// `State` if the node is not in the cluster, `Open` if the disk fails.
     pub fn begin_anew(
         self,
         config: &StoreConfig,
@@ -267,7 +269,7 @@ fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
 /// Copies the history of one log to another, which has none yet.
 ///
 /// # Errors
-/// When a disk refuses.
+/// [`OpenError::Disk`] if a history file cannot be read or written.
 pub fn copy_history(from: &StoreConfig, to: &StoreConfig) -> Result<(), OpenError> {
     let open = |config: &StoreConfig| -> Result<Box<dyn HistoryFiles>, OpenError> {
         let disk: Arc<dyn Disk> = open_disk(config).map_err(|e| on_disk(config, e))?;

@@ -1,12 +1,12 @@
-//! Checksums of what is kept.
+//! Checksums of log records and files.
 
 use sha2::{Digest, Sha256};
 
-/// Bytes of a record's checksum: enough that a flipped bit, a torn or a misplaced record is found
-/// with certainty for all practical purposes; it is no defence against an attacker.
+/// Length of a record checksum. It is enough to detect a flipped bit or a torn or misplaced record,
+/// but is no defence against an attacker.
 pub(crate) const RECORD_SUM_BYTES: usize = 8;
 
-/// The checksum of a record. The index is part of it, so that a record in the wrong place is found.
+/// Returns the checksum of a record. It covers the index, so that a misplaced record is detected.
 pub(crate) fn record_sum(index: u64, bytes: &[u8]) -> [u8; RECORD_SUM_BYTES] {
     let digest = Sha256::new().chain_update(index.to_be_bytes()).chain_update(bytes).finalize();
     let mut sum = [0; RECORD_SUM_BYTES];
@@ -14,7 +14,7 @@ pub(crate) fn record_sum(index: u64, bytes: &[u8]) -> [u8; RECORD_SUM_BYTES] {
     sum
 }
 
-/// The checksum of a whole file.
+/// Returns the checksum of a whole file.
 pub(crate) fn file_sum(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }

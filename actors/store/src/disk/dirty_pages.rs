@@ -1,23 +1,23 @@
-//! What has been written to a file and not yet flushed.
+//! A simulated page cache, which holds the unflushed writes to a file.
 
 use std::collections::BTreeMap;
 
-/// Pages in which unflushed writes are kept: what the kernel would hold.
+/// Page size of the simulated page cache.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
-/// What a disk writes at once: a torn page is whole in every sector.
+/// The unit of atomic writes: in a torn page, each sector is either old or new.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 pub(super) type Page = Box<[u8; PAGE_BYTES as usize]>;
 
-/// Unflushed pages over a flushed file.
+/// The unflushed pages of a file, as an overlay on its flushed content.
 #[derive(Debug, Default)]
 pub(super) struct DirtyPages {
     pages: BTreeMap<u64, Page>,
 }
 
 impl DirtyPages {
-    /// Writes; `load` gives the flushed content of a page.
+    /// Writes `bytes` at `offset`. `load` returns the flushed content of a page.
     pub(super) fn write<E>(
         &mut self,
         offset: u64,
@@ -35,7 +35,7 @@ impl DirtyPages {
         Ok(())
     }
 
-    /// Reads; `load` gives the flushed content of a page.
+    /// Fills `out` from `offset`. `load` returns the flushed content of a page.
     pub(super) fn read<E>(
         &self,
         offset: u64,
@@ -53,7 +53,7 @@ impl DirtyPages {
         Ok(())
     }
 
-    /// Forgets what lies beyond `len`, and blanks the rest of the page in which it ends.
+    /// Drops the pages beyond `len`, and zeroes the rest of the last page.
     pub(super) fn cut(&mut self, len: u64) {
         let whole = len / PAGE_BYTES;
         let rest = (len % PAGE_BYTES) as usize;
@@ -63,13 +63,14 @@ impl DirtyPages {
         }
     }
 
-    /// Takes all pages, in order.
+    /// Removes and returns all pages, by page number.
     pub(super) fn take(&mut self) -> BTreeMap<u64, Page> {
         std::mem::take(&mut self.pages)
     }
 }
 
-/// Cuts a range of a file at page borders: page, offset in it, range of the buffer.
+/// Splits a file range at page boundaries. Yields the page number, the offset within the page and
+/// the range within the buffer.
 fn spans(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! How a disk fails.
+//! The errors of a store's disk.
 
 use std::io;
 
@@ -9,16 +9,15 @@ use crate::level::LevelError;
 /// Why the files of a store cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The disk refused.
+    /// An operation on a file failed.
     #[error("cannot {action} {file}")]
     Io {
         action: &'static str,
         file: String,
-        /// What the system said.
         #[source]
         source: std::io::Error,
     },
-    /// The log file refused.
+    /// A redb operation on the log failed.
     #[error("cannot {action} the log")]
     Log {
         action: &'static str,
@@ -28,62 +27,60 @@ pub enum DiskError {
     /// Another process has the log open.
     #[error("the log is in use by another process")]
     InUse,
-    /// What is there is not what was written.
+    /// Stored data is corrupt.
     #[error("{what} is corrupt: {detail}")]
     Corrupt {
-        /// Which part: `log record 17`, `snapshot`.
+        /// The corrupt part, such as `log record 17` or `snapshot`.
         what: String,
-        /// What gives it away.
+        /// How the corruption was detected.
         detail: String,
     },
-    /// Written by another version of the program.
+    /// A file has the format of another version of the program.
     #[error("{file} has format {found}, this program reads {known}")]
     UnknownVersion {
         file: &'static str,
         found: u32,
-        /// The version that is known.
+        /// The format version that this program reads.
         known: u32,
     },
-    /// The program does not know the level that it is of.
+    /// Stored data has a state level that this program does not support.
     #[error("{what} is not compatible with this program")]
     Level {
-        /// Which part: `the snapshot`.
+        /// The affected part, such as `the snapshot`.
         what: &'static str,
-        /// What is not known.
         #[source]
         source: LevelError,
     },
-    /// An entry that is whole, and says something that this program has no word for.
+    /// A log entry is intact, but this program cannot decode it.
     #[error("log entry {index} is unknown to this program: {detail}")]
     UnknownEntry {
         index: u64,
-        /// What the codec said.
+        /// The decoder's error message.
         detail: String,
     },
     /// The files belong to another node.
     #[error("the log belongs to node {found}, this is {this}")]
     WrongNode { found: String, this: String },
-    /// A value cannot be written.
+    /// A value could not be encoded.
     #[error("cannot encode {what}")]
     Encode {
         what: String,
-        /// What the codec said.
         #[source]
         source: gantry_wire::CodecError,
     },
-    /// The file has been closed: the store has ended.
+    /// The log is closed because the store has shut down.
     #[error("the log has been closed")]
     Closed,
-    /// An earlier write failed; nothing is written any more.
+    /// An earlier write failed, so all further writes are rejected.
     #[error("the disk failed before: {reason}")]
     Failed {
-        /// What it said then.
+        /// The error of that write.
         reason: String,
     },
 }
 
 impl DiskError {
-    /// Whether the file is not what was written, so that trying again would not help.
+    /// Whether the error indicates corrupt data, so that retrying would not help.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         let is_damaged = |error: &io::Error| {
@@ -101,7 +98,7 @@ impl DiskError {
         }
     }
 
-    /// What it says about levels, if it does.
+    /// Converts the error to a [`LevelError`] if it is caused by an incompatible program version.
     pub(crate) fn level_error(&self, levels: Levels) -> Option<LevelError> {
         let known = levels.newest;
         match self {
@@ -111,7 +108,7 @@ impl DiskError {
                 let detail = detail.clone();
                 Some(LevelError::Unreadable { what, known, detail })
             }
-            // Checksums have been checked before: a newer program has written it.
+            // The checksum has already been verified, so a newer program wrote the file.
             Self::UnknownVersion { file, found, known: format } if found > format => {
                 let detail = format!("it has format {found}, this program reads {format}");
                 Some(LevelError::Unreadable { what: (*file).to_owned(), known, detail })
@@ -120,12 +117,12 @@ impl DiskError {
         }
     }
 
-    /// For a failed access to a file.
+    /// Wraps the error of a file operation.
     pub(crate) fn io(action: &'static str, file: &str, source: std::io::Error) -> Self {
         Self::Io { action, file: file.to_owned(), source }
     }
 
-    /// For a failed transaction of the log.
+    /// Wraps the error of a log transaction.
     pub(crate) fn log(action: &'static str, source: impl Into<redb::Error>) -> Self {
         match source.into() {
             redb::Error::DatabaseAlreadyOpen => Self::InUse,
@@ -134,7 +131,7 @@ impl DiskError {
         }
     }
 
-    /// For something that is not what was written.
+    /// Creates a `Corrupt` error.
     pub(crate) fn corrupt(what: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::Corrupt { what: what.into(), detail: detail.into() }
     }

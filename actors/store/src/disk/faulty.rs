@@ -1,9 +1,8 @@
-//! A disk that breaks on purpose.
+//! A disk with fault injection, for simulated nodes and tests.
 //!
-//! It is the disk of simulated nodes and of tests. Its content lives outside of the store, so that
-//! it survives the store's crash. It knows what was flushed and what was not: a loss of power drops
-//! what was not, or tears it. Files opened before a loss of power are dead: whoever still holds one
-//! gets errors, as a process that no longer exists would write nothing.
+//! Its content is kept outside the store, so it survives a crash of the store. It tracks which
+//! writes were flushed, and a power loss drops or tears the others. Handles opened before a power
+//! loss return errors afterwards, because the process that held them would no longer exist.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -21,16 +20,15 @@ use super::dirty_pages::{DirtyPages, PAGE_BYTES, Page, SECTOR_BYTES};
 use super::faulty_files::{FaultyFiles, PlannedCrash};
 use super::{Disk, HistoryFiles};
 
-/// What holds the flushed bytes.
+/// Where the flushed bytes are stored.
 #[derive(Debug)]
 pub enum Medium {
-    /// Memory.
     Memory,
     /// Files in a directory.
     Files(PathBuf),
 }
 
-/// A disk that breaks on purpose. A clone is the same disk.
+/// A disk with fault injection. Clones refer to the same disk.
 #[derive(Clone, Debug)]
 pub struct FaultyDisk {
     world: Arc<Mutex<World>>,
@@ -40,19 +38,19 @@ pub struct FaultyDisk {
 pub(super) struct World {
     files: BTreeMap<String, FlushedFile>,
     medium: Medium,
-    /// Rises with every loss of power; a file opened before is dead.
+    /// Incremented at each power loss and each opening of the log, which invalidates older handles.
     pub(super) power_cycle: u64,
     /// Unflushed writes of the open log.
     dirty: DirtyPages,
-    /// Length of the open log, flushed or not.
+    /// Length of the open log, including unflushed changes.
     log_len: u64,
-    /// The flushed log is valid up to here: beyond, it has been cut off and not flushed yet.
+    /// Length of the valid part of the flushed log. The rest has an unflushed truncation.
     valid_len: u64,
     space_bytes: Option<u64>,
     pub(super) sync_fails: bool,
     sync_takes: Duration,
     n_syncs: u64,
-    /// Appends to files of the history, and a loss of power during one.
+    /// Number of appends to history files.
     pub(super) n_appends: u64,
     pub(super) append_crash: Option<PlannedCrash>,
 }
@@ -66,10 +64,10 @@ pub(super) enum FlushedFile {
 const LOG: &str = "log";
 
 impl FaultyDisk {
-    /// An empty disk that works until told otherwise.
+    /// Creates an empty disk without faults.
     ///
     /// # Errors
-    /// When the directory of the medium cannot be made.
+    /// The I/O error if the directory of [`Medium::Files`] cannot be created.
     pub fn new(medium: Medium) -> io::Result<Self> {
         if let Medium::Files(dir) = &medium {
             std::fs::create_dir_all(dir)?;
@@ -91,13 +89,13 @@ impl FaultyDisk {
         Ok(Self { world: Arc::new(Mutex::new(world)) })
     }
 
-    /// An empty disk in memory.
+    /// Creates an empty disk in memory.
     #[must_use]
     pub fn in_memory() -> Self {
         Self::new(Medium::Memory).expect("memory needs no directory")
     }
 
-    /// What a backup of a disk in memory has: everything that is flushed now.
+    /// Returns a copy of the flushed content of an in-memory disk.
     #[must_use]
     pub fn backup(&self) -> Self {
         let in_memory = |(name, file): (&String, &FlushedFile)| match file {
@@ -110,33 +108,33 @@ impl FaultyDisk {
         copy
     }
 
-    /// The disk is full when `bytes` more have been written; `None` makes room again. Overwriting
-    /// counts too, as on a disk that never overwrites in place.
+    /// Makes the disk full after `bytes` more bytes have been written; `None` removes the limit.
+    /// Overwrites count too, as on a copy-on-write file system.
     pub fn fill_up(&self, bytes: Option<u64>) {
         self.world().space_bytes = bytes;
     }
 
-    /// Whether flushes fail from now on.
+    /// Sets whether flushes fail.
     pub fn fail_syncs(&self, fail: bool) {
         self.world().sync_fails = fail;
     }
 
-    /// How long a flush takes from now on, in the time of the runtime.
+    /// Sets how long a flush takes on the runtime's clock.
     pub fn slow_syncs(&self, takes: Duration) {
         self.world().sync_takes = takes;
     }
 
-    /// How many flushes there were.
+    /// Returns the number of log flushes so far.
     #[must_use]
     pub fn n_syncs(&self) -> u64 {
         self.world().n_syncs
     }
 
-    /// The power fails: what was not flushed is gone. With a `seed` it is torn instead: of every
-    /// sector written since the last flush, the seed decides whether it reached the disk.
+    /// Simulates a power loss, which drops all unflushed writes. With `tear_seed` they are torn
+    /// instead: the seed decides for each unflushed sector whether it reaches the disk.
     ///
     /// # Errors
-    /// When the medium itself fails.
+    /// The I/O error if the underlying medium fails.
     pub fn lose_power(&self, torn_by: Option<u64>) -> io::Result<()> {
         let mut world = self.world();
         let dirty = world.cut_power();
@@ -146,13 +144,13 @@ impl FaultyDisk {
         Ok(())
     }
 
-    /// The power fails during an append to the history: after `n_before` that go well, and torn as
-    /// by [`FaultyDisk::lose_power`].
+    /// Schedules a power loss during a history append, after `n_before` successful ones. The append
+    /// is torn as described for [`FaultyDisk::lose_power`].
     pub fn crash_at_append(&self, n_before: u64, torn_by: Option<u64>) {
         self.world().append_crash = Some(PlannedCrash { n_before, torn_by });
     }
 
-    /// How many appends to the history there were.
+    /// Returns the number of history appends so far.
     #[must_use]
     pub fn n_appends(&self) -> u64 {
         self.world().n_appends
@@ -161,15 +159,15 @@ impl FaultyDisk {
     /// Flips one bit of a file other than the log.
     ///
     /// # Errors
-    /// When it is shorter, or the medium fails.
+    /// `UnexpectedEof` if `offset` is beyond the end, or the I/O error if the medium fails.
     pub fn flip_bit_of(&self, name: &str, offset: u64, bit: u8) -> io::Result<()> {
         self.world().flip_bit(name, offset, bit)
     }
 
-    /// All files with their sizes, in order of their names.
+    /// Returns the names and sizes of all files, sorted by name.
     ///
     /// # Errors
-    /// When the medium fails.
+    /// The I/O error if the medium fails.
     pub fn files(&self) -> io::Result<Vec<(String, u64)>> {
         let mut world = self.world();
         let names: Vec<String> = world.names().map(str::to_owned).collect();
@@ -185,15 +183,15 @@ impl FaultyDisk {
     /// Flips one bit of the flushed log.
     ///
     /// # Errors
-    /// When the log is shorter, or the medium fails.
+    /// `UnexpectedEof` if `offset` is beyond the end, or the I/O error if the medium fails.
     pub fn flip_bit(&self, offset: u64, bit: u8) -> io::Result<()> {
         self.world().flip_bit(LOG, offset, bit)
     }
 
-    /// Where `needle` stands in the flushed log, every occurrence.
+    /// Returns the offsets of all occurrences of `needle` in the flushed log.
     ///
     /// # Errors
-    /// When the medium fails.
+    /// The I/O error if the medium fails.
     pub fn find(&self, needle: &[u8]) -> io::Result<Vec<u64>> {
         let mut world = self.world();
         let file = world.file(LOG)?;
@@ -204,7 +202,7 @@ impl FaultyDisk {
     }
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
-        // A panic elsewhere cannot leave it half-changed in a way that matters: it is a disk.
+        // Ignore poisoning: a half-finished write is a valid state for a disk.
         self.world.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -221,13 +219,13 @@ impl World {
         self.files.get_mut(name).ok_or_else(|| io::Error::other("the file was just inserted"))
     }
 
-    /// Whoever has a file open has it no more; what was not flushed is given back.
+    /// Invalidates all open handles and returns the unflushed pages.
     pub(super) fn cut_power(&mut self) -> BTreeMap<u64, Page> {
         self.power_cycle += 1;
         self.dirty.take()
     }
 
-    /// All files, in order.
+    /// Returns the file names in sorted order.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.files.keys().map(String::as_str)
     }
@@ -274,7 +272,7 @@ impl World {
         let dirty = self.dirty.take();
         self.valid_len = len;
         let file = self.file(LOG)?;
-        // Cut first, so that what grows again is blank.
+        // Truncate first, so that a region that was truncated and extended again is zeroed.
         file.set_len(valid)?;
         file.set_len(len)?;
         for (number, page) in dirty {
@@ -289,7 +287,7 @@ impl World {
         let mut rng = StdRng::seed_from_u64(seed);
         let len = self.log_len;
         let file = self.file(LOG)?;
-        // A grown length reaches the disk before what was written beyond the old one.
+        // The new length reaches the disk before any data written beyond the old length.
         if file.len()? < len {
             file.set_len(len)?;
         }
@@ -409,7 +407,7 @@ impl Disk for FaultyDisk {
     }
 }
 
-/// The log of a [`FaultyDisk`], opened once.
+/// A handle to the log of a [`FaultyDisk`], valid until the next power loss.
 #[derive(Debug)]
 pub struct FaultyBackend {
     disk: FaultyDisk,

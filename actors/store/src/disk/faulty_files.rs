@@ -1,4 +1,4 @@
-//! The files of the history on a [`FaultyDisk`].
+//! The history files of a [`FaultyDisk`].
 
 use std::io;
 use std::sync::MutexGuard;
@@ -10,19 +10,19 @@ use super::dirty_pages::SECTOR_BYTES;
 use super::faulty::{FaultyDisk, World};
 use super::history_files::HistoryFiles;
 
-/// What the names of these files begin with on the disk.
+/// The prefix of history file names on the disk.
 const PREFIX: &str = "history@";
 
-/// A loss of power in the middle of an append that is still to come.
+/// A power loss that is scheduled for a future append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlannedCrash {
-    /// Appends that go well before.
+    /// Number of appends that succeed first.
     pub(super) n_before: u64,
-    /// What decides which sectors reach the disk; none do without.
+    /// The seed that decides which sectors reach the disk. With `None`, none of them do.
     pub(super) torn_by: Option<u64>,
 }
 
-/// Opened once; dead after a loss of power.
+/// A handle to the history files, valid until the next power loss.
 #[derive(Debug)]
 pub(super) struct FaultyFiles {
     disk: FaultyDisk,
@@ -45,7 +45,7 @@ fn lost() -> io::Error {
 }
 
 impl World {
-    /// Whether the power is lost now, and what reaches the disk nevertheless.
+    /// Counts one write, and returns the planned crash if it is due now.
     fn crash_is_due(&mut self) -> Option<PlannedCrash> {
         let plan = self.append_crash.as_mut()?;
         if plan.n_before > 0 {

@@ -1,4 +1,4 @@
-//! Where the files of the history are kept.
+//! The storage interface for history files, and its implementation on a real directory.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -6,52 +6,52 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-/// Small files that only grow, and go as a whole. What a method has done is durable when it
-/// returns.
+/// A set of small append-only files that are removed as a whole. Each change is durable when its
+/// method returns.
 pub trait HistoryFiles: Debug + Send + Sync + 'static {
-    /// Names and sizes of all files, in order of their names.
+    /// Returns the names and sizes of all files, sorted by name.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// The I/O error of the disk.
     fn list(&self) -> io::Result<Vec<(String, u64)>>;
 
-    /// Reads from `offset` on, exactly as much as `out` holds.
+    /// Fills `out` with the bytes at `offset`.
     ///
     /// # Errors
-    /// When the disk refuses, or the file is shorter.
+    /// `UnexpectedEof` if the file is too short, or the I/O error of the disk.
     fn read(&self, name: &str, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
-    /// Cuts the file at `len` and appends; a file that does not exist is made. After a crash
-    /// anything may stand behind `len`, but nothing before it has changed.
+    /// Truncates the file to `len` and appends `bytes`, creating the file if necessary. After a
+    /// crash the content beyond `len` is undefined, but the content before it is unchanged.
     ///
     /// # Errors
-    /// When the disk refuses; then as after a crash.
+    /// The I/O error of the disk. The file is then in the same state as after a crash.
     fn append(&self, name: &str, len: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes or replaces a whole file, which after a crash is there as a whole or not at all.
+    /// Creates or replaces a file atomically.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// The I/O error of the disk.
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// When the disk refuses; it is no error if it does not exist.
+    /// The I/O error of the disk. A missing file is not an error.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
-/// Files in a directory of their own.
+/// History files in a dedicated directory.
 #[derive(Debug)]
 pub(super) struct RealFiles {
     dir: PathBuf,
 }
 
-/// What a file is called before it is whole.
+/// The suffix of a temporary file that is still being written.
 const NEW_SUFFIX: &str = ".new";
 
 impl RealFiles {
-    /// The directory is made if it does not exist.
+    /// Opens the directory, creating it if necessary.
     pub(super) fn open(dir: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         if let Some(parent) = dir.parent() {
@@ -72,7 +72,7 @@ impl HistoryFiles for RealFiles {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             if name.ends_with(NEW_SUFFIX) {
-                // What a crash left in the middle of being made.
+                // A temporary file left behind by a crash.
                 fs::remove_file(entry.path())?;
             } else {
                 files.push((name, entry.metadata()?.len()));

@@ -1,18 +1,17 @@
-//! The highest state level that this node's log has reached, in a file of its own.
+//! The file that records the highest state level that this node's log has reached.
 //!
-//! It is written before anything of a new level is applied, and read before anything else is: a
-//! program that does not know the level refuses the directory without looking into files that it
-//! may misread. Written by whoever meets a level, also by a program that does not know it and
-//! stops.
+//! It is written before any entry of a new level is applied, and read before any other file. A
+//! program that does not support the level thus rejects the directory without opening files that it
+//! might misread. A program also writes the file if it encounters an unsupported level and stops.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Disk, DiskError};
 
-/// Name of the file; its content is the number in decimal digits.
+/// The name of the file, which contains the level as a decimal number.
 const LEVEL_FILE: &str = "level";
 
-/// The file that has the level.
+/// The level file with its cached content.
 #[derive(Debug)]
 pub(crate) struct LevelFile {
     disk: Arc<dyn Disk>,
@@ -20,7 +19,7 @@ pub(crate) struct LevelFile {
 }
 
 impl LevelFile {
-    /// Reads it; 0 where it was never written.
+    /// Reads the file. The level is 0 if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let read = disk.read(LEVEL_FILE).map_err(|e| DiskError::io("read", LEVEL_FILE, e))?;
         let kept = match read {
@@ -34,12 +33,12 @@ impl LevelFile {
         Ok(Self { disk, kept: Mutex::new(kept) })
     }
 
-    /// The highest level that was reached.
+    /// Returns the highest level reached so far.
     pub(crate) fn level(&self) -> u32 {
         *self.lock()
     }
 
-    /// Notes a level, durably, if it is higher. Blocks.
+    /// Durably records `level` if it is higher than the current one. Blocks on the disk.
     pub(crate) fn reached(&self, level: u32) -> Result<(), DiskError> {
         let mut kept = self.lock();
         if level > *kept {

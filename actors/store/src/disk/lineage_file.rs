@@ -1,20 +1,19 @@
-//! Which lineage the log beside it is of: how often a cluster was recovered with what one holder
-//! had.
+//! The file that stores the log's recovery generation.
 //!
-//! Holders of an older lineage still believe that they are the cluster, and may be a majority of
-//! what it was. Every request and reply between holders names the lineage, so that they learn of it
-//! as soon as one of them meets a holder of the new one. A log that is empty takes the lineage of
-//! whoever sends to it first. Deliberately absent: what becomes of an outdated holder
-//! ([`crate::raft::stopper`]).
+//! The generation rises whenever the cluster is recovered from the log of a single member. Members
+//! of an older generation still consider themselves the cluster, and may even be a majority of the
+//! old membership. Every Raft request and reply carries the generation, so they learn of the
+//! recovery as soon as they talk to a member of the new generation ([`crate::raft::stopper`] then
+//! stops them). An empty log adopts the generation of the first node that sends to it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, DiskError};
 
-/// Name of the file; its content is the number in decimal digits.
+/// Name of the file, which contains the generation as a decimal number.
 const LINEAGE_FILE: &str = "lineage";
 
-/// The file that has the lineage.
+/// The recovery generation on disk, with a cached copy.
 #[derive(Debug)]
 pub(crate) struct LineageFile {
     disk: Arc<dyn Disk>,
@@ -22,7 +21,7 @@ pub(crate) struct LineageFile {
 }
 
 impl LineageFile {
-    /// Reads it; 0 where it was never written.
+    /// Reads the file. The generation is 0 if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let read = disk.read(LINEAGE_FILE).map_err(|e| DiskError::io("read", LINEAGE_FILE, e))?;
         let kept = match read {
@@ -36,12 +35,11 @@ impl LineageFile {
         Ok(Self { disk, kept: Mutex::new(kept) })
     }
 
-    /// The lineage of this log.
     pub(crate) fn lineage(&self) -> u64 {
         *self.lock()
     }
 
-    /// The log, which is empty, is of that lineage from now on. Durable; blocks.
+    /// Durably raises the generation of a log that is still empty. Never lowers it. Blocks.
     pub(crate) fn take(&self, lineage: u64) -> Result<(), DiskError> {
         let mut kept = self.lock();
         if lineage > *kept {

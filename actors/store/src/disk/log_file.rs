@@ -1,7 +1,7 @@
-//! The log file: records, vote and marks in one redb database.
+//! The log file: records, vote and metadata in one redb database.
 //!
-//! Every transaction is a two-phase commit, without exception: mixing the two kinds is where redb
-//! had its crash bugs, and only this kind survives a second crash during repair.
+//! Every transaction uses a two-phase commit. redb's crash bugs came from mixing one-phase and
+//! two-phase commits, and only the latter survive a second crash during repair.
 
 use std::io;
 use std::ops::{Bound, Range};
@@ -34,26 +34,26 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
-/// Index under which a mark is summed; records have indexes that fit a log.
+/// Index that goes into the checksum of a metadata value. No record ever has this index.
 const MARK_SUM_INDEX: u64 = u64::MAX;
 
-/// Says what the file is; its shape never changes, so that any version can be told.
+/// Identifies the file. Its schema never changes, so that every release can read the version.
 #[derive(Debug, Serialize, Deserialize)]
 struct HeaderForm {
     version: u32,
     node: NodeUuid,
 }
 
-/// One change of the log; a transaction makes many, in order.
+/// A change to the log. A transaction applies several of them in order.
 #[derive(Debug)]
 pub(crate) enum LogWrite {
-    /// Encoded records, in order.
+    /// Appends encoded records, each given with its index.
     Append(Vec<(u64, Bytes)>),
-    /// The vote.
+    /// Saves the vote.
     Vote(VoteForm),
-    /// Records from this index on go.
+    /// Removes the records from this index on.
     Truncate { from: u64 },
-    /// Records up to this one go.
+    /// Removes the records up to and including this one.
     Purge { upto: LogIdForm },
 }
 
@@ -66,29 +66,29 @@ impl LogWrite {
     }
 }
 
-/// What a log file holds beside its records.
+/// Metadata of the log, read or computed when the file is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
     pub(crate) vote: Option<VoteForm>,
     /// The last entry known to be committed; may lag.
     pub(crate) committed: Option<LogIdForm>,
-    /// The last entry that was removed at the front.
+    /// The last entry that was purged from the start of the log.
     pub(crate) purged: Option<LogIdForm>,
     pub(crate) last: Option<LogIdForm>,
-    /// The time of the last entry that has one.
+    /// Timestamp of the last entry that carries a command.
     pub(crate) latest_at: Timestamp,
-    /// The holders by the last entry that names them.
+    /// The members according to the last membership entry.
     pub(crate) members: Option<MembershipForm>,
 }
 
-/// A log file: open, until it is closed.
+/// The log database. After `close`, reads and writes fail with `DiskError::Closed`.
 #[derive(Debug)]
 pub(crate) struct LogFile {
     database: RwLock<Option<Database>>,
 }
 
 impl LogFile {
-    /// Opens or makes the log of `node` and checks all of it.
+    /// Opens or creates the log of `node` and verifies all its records.
     pub(crate) fn open(
         disk: &dyn Disk,
         node: NodeUuid,
@@ -103,8 +103,8 @@ impl LogFile {
         Self::open_on(backend, node, levels)
     }
 
-    /// Opens a log that `node` has used, and may have voted with. One that does not know how is not
-    /// its log, whatever became of that.
+    /// Opens a log that `node` has used before. The node may have voted, so a log that is empty or
+    /// has lost the vote is reported as corrupt.
     pub(crate) fn open_used(
         disk: &dyn Disk,
         node: NodeUuid,
@@ -141,7 +141,7 @@ impl LogFile {
         Ok((file, marks))
     }
 
-    /// Makes all changes durable, or none.
+    /// Applies all `writes` atomically and durably.
     pub(crate) fn write(
         &self,
         writes: &[LogWrite],
@@ -179,7 +179,7 @@ impl LogFile {
         })
     }
 
-    /// Reads the records of `range` that are there; those that are must be consecutive.
+    /// Reads the records that exist in `range`. A gap between them is an error.
     pub(crate) fn read(&self, range: Range<u64>) -> Result<Vec<RecordForm>, DiskError> {
         let tx = self.begin_read()?;
         let table = tx.open_table(RECORDS).map_err(|e| DiskError::log("read", e))?;
@@ -193,8 +193,8 @@ impl LogFile {
         Ok(records)
     }
 
-    /// Closes the file, after what is going on. Others may open it then, although somebody may
-    /// still hold this.
+    /// Closes the file once running transactions have finished. The file can then be opened again,
+    /// even while this value is still alive.
     pub(crate) fn close(&self) {
         drop(self.database.write().unwrap_or_else(PoisonError::into_inner).take());
     }
@@ -245,7 +245,7 @@ impl LogFile {
         }
     }
 
-    /// Reads every record, so that a corrupt one is named now and not when it is needed.
+    /// Reads every record, so that corruption is reported at startup and not on first use.
     fn check_records(&self, levels: Levels) -> Result<Marks, DiskError> {
         let tx = self.begin_read()?;
         let table = tx.open_table(MARKS).map_err(|e| DiskError::log("read", e))?;
@@ -295,7 +295,7 @@ fn summed(index: u64, bytes: &[u8]) -> Vec<u8> {
     kept
 }
 
-/// What [`summed`] kept, if it is still the same.
+/// Verifies the checksum that [`summed`] added and returns the bytes after it.
 fn intact<'a>(index: u64, kept: &'a [u8], what: &str) -> Result<&'a [u8], DiskError> {
     let (sum, bytes) = kept
         .split_at_checked(RECORD_SUM_BYTES)
@@ -346,7 +346,7 @@ fn put<T: Serialize>(
     Ok(())
 }
 
-/// The backend that a disk chose, as one type.
+/// Lets redb use a boxed backend.
 #[derive(Debug)]
 struct Boxed(Box<dyn StorageBackend>);
 
@@ -429,7 +429,7 @@ mod tests {
         (disk, file)
     }
 
-    /// Puts something else where record `index` is, as a bug or a bad memory would.
+    /// Overwrites record `index` with raw bytes, as a bug or faulty memory might.
     fn overwrite(file: &LogFile, index: u64, kept: &[u8]) {
         file.transaction("write", |tx| {
             let mut table = tx.open_table(RECORDS).expect("opens");
@@ -471,7 +471,7 @@ mod tests {
 
     #[test]
     fn a_log_whose_making_was_cut_short_is_made_anew() {
-        // At every point, until there is room for all of it.
+        // Fail at every point, until the whole file fits.
         let mut n_cut = 0;
         for room in (0..).step_by(1_000) {
             let disk = FaultyDisk::in_memory();

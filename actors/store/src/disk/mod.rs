@@ -1,7 +1,7 @@
-//! Where bytes are kept: the log file, the snapshot file, the real disk and one that breaks.
+//! On-disk storage: the store's files, the real disk, and a simulated disk with fault injection.
 //!
-//! It owns durability: what the log file has committed and the snapshot file has replaced survives
-//! a loss of power. Deliberately absent: anything about Raft; it keeps forms of [`crate::forms`].
+//! This module provides durability: a committed log transaction and a replaced snapshot survive a
+//! power loss. It stores the types of [`crate::forms`] and contains no Raft logic.
 
 pub(crate) mod checksum;
 mod dirty_pages;
@@ -28,47 +28,46 @@ pub use history_files::HistoryFiles;
 pub use real::RealDisk;
 use redb::StorageBackend;
 
-/// Name of the file that is there when the state was found to differ from the other holders'.
+/// Marker file that exists if this node's state has diverged from that of the other members.
 pub(crate) const DIVERGED_FILE: &str = "diverged";
 
-/// Name of the file that is there when the cluster was recovered without this log.
+/// Marker file that exists if the cluster was recovered without this log.
 pub const OUTDATED_FILE: &str = "outdated";
 
-/// A place that keeps the files of one store.
+/// Storage for the files of one store.
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// Opens the file of the log, made empty if it does not exist.
+    /// Opens the log file, creating an empty one if it does not exist.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the file cannot be opened or created.
     fn open_log(&self) -> io::Result<Box<dyn StorageBackend>>;
 
     /// Reads a whole file; `None` if it does not exist.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the file exists but cannot be read.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// Replaces a whole file. After a crash it has either its old or its new content; when this
-    /// has returned it has the new one.
+    /// Replaces a whole file atomically. After a crash the file has either its old or its new
+    /// content. The new content is durable when this returns.
     ///
     /// # Errors
-    /// When the disk refuses; the old content is still there then.
+    /// If the new content cannot be written. The file then keeps its old content.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Opens the files of the history.
+    /// Opens the history directory.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the directory cannot be opened or created.
     fn open_history(&self) -> io::Result<Box<dyn HistoryFiles>>;
 
-    /// How many bytes are free on it; `None` if there is no limit.
+    /// Returns the free space in bytes, or `None` if it is unlimited.
     ///
     /// # Errors
-    /// When the disk does not say.
+    /// If the file system cannot be queried.
     fn free_bytes(&self) -> io::Result<Option<u64>>;
 
-    /// How long the disk pretends that one flush takes, in the time of the runtime. Real disks take
-    /// their time without pretending.
+    /// The delay, in tokio time, that a simulated disk adds to each flush. Zero for real disks.
     fn simulated_sync(&self) -> Duration {
         Duration::ZERO
     }

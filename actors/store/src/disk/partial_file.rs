@@ -1,23 +1,23 @@
-//! Whether the log beside it is still being sent here by another holder, and has only the beginning
-//! of what the cluster has decided.
+//! The file that records whether the log is partial, that is, still being replicated to this node.
 //!
-//! Such a log may say that this node is the only voter, or that somebody votes who does no more. A
-//! node that went by it would lead, or elect, a cluster of the past. So it neither votes nor stands
-//! for election before its log has all that was decided when the others began to send, and nobody
-//! makes it a voter before. A log that begins with this node is whole from the start.
+//! A partial log has only a prefix of the committed entries. Its membership may be stale: it may
+//! list this node as the only voter, or include former voters. A node that acted on it would lead
+//! or elect a cluster that no longer exists. The node therefore neither votes nor campaigns, and is
+//! not promoted to voter, until it has every entry that was committed when replication began. A log
+//! that was bootstrapped on this node is complete from the start.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{Disk, DiskError};
 use crate::forms::LogIdForm;
 
-/// Name of the file; its content is one of the words below.
+/// Name of the file, which contains one of the two values below.
 const PARTIAL_FILE: &str = "partial";
 
 const PARTIAL: &str = "yes";
 const WHOLE: &str = "no";
 
-/// The file that says it.
+/// Tracks whether the log is complete.
 #[derive(Debug)]
 pub(crate) struct PartialFile {
     disk: Arc<dyn Disk>,
@@ -27,19 +27,19 @@ pub(crate) struct PartialFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kept {
     Whole,
-    /// It was whole, but the node has acted on entries up to this index, which it lacks: an older
-    /// copy, or what was on its way when the node stopped.
+    /// The log was complete, but lacks entries up to `until` that the node has already acted on.
+    /// Either it is an older copy, or the entries were in flight when the node stopped.
     Behind {
         until: u64,
     },
-    /// Up to where the log must come, once a leader has said.
+    /// The log is being replicated. `until` is the entry it must reach, once a leader has told us.
     Partial {
         until: Option<LogIdForm>,
     },
 }
 
 impl PartialFile {
-    /// Reads it; a log without one is whole.
+    /// Reads the file. The log is complete if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let read = disk.read(PARTIAL_FILE).map_err(|e| DiskError::io("read", PARTIAL_FILE, e))?;
         let text = read.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -53,12 +53,11 @@ impl PartialFile {
         Ok(Self { disk, kept: Mutex::new(kept) })
     }
 
-    /// Whether nothing is missing.
     pub(crate) fn is_whole(&self) -> bool {
         *self.lock() == Kept::Whole
     }
 
-    /// The log ends before an entry that this node has acted on.
+    /// Records that the log lacks entries up to `until` that this node has already acted on.
     pub(crate) fn lacks(&self, until: u64) {
         let mut kept = self.lock();
         if *kept == Kept::Whole {
@@ -66,7 +65,7 @@ impl PartialFile {
         }
     }
 
-    /// Whether a holder whose log ends there may lead, as far as this node can tell.
+    /// Whether this node may vote for a candidate whose log ends at `last`.
     pub(crate) fn may_elect(&self, last: Option<LogIdForm>) -> bool {
         match *self.lock() {
             Kept::Whole => true,
@@ -75,8 +74,8 @@ impl PartialFile {
         }
     }
 
-    /// Another holder begins to send the log, if nothing of it is here yet. That is looked at again
-    /// here, because several messages may come at once. Durable; blocks.
+    /// Durably marks the log as partial if it is still empty. `is_empty` is evaluated under the
+    /// lock, because several messages may arrive concurrently. Blocks.
     pub(crate) fn begins(&self, is_empty: impl FnOnce() -> bool) -> Result<(), DiskError> {
         let mut kept = self.lock();
         if *kept != Kept::Whole || !is_empty() {
@@ -87,8 +86,9 @@ impl PartialFile {
         Ok(())
     }
 
-    /// What the leader of `term` has committed. Its log has all that was committed under earlier
-    /// leaders before its own first entry, which is of its term.
+    /// Sets the entry that a partial log must reach, from the commit index of the leader of `term`.
+    /// The target is in the leader's own term, because everything that earlier leaders committed
+    /// precedes this leader's first entry.
     pub(crate) fn hears(&self, term: u64, committed: Option<LogIdForm>) {
         if let (Kept::Partial { until: until @ None }, Some(committed)) =
             (&mut *self.lock(), committed)
@@ -97,7 +97,8 @@ impl PartialFile {
         }
     }
 
-    /// The log comes up to `last` now; says whether that makes it whole. Durable; blocks.
+    /// Durably marks the log as complete if `last` reaches the target; returns whether it did.
+    /// Blocks.
     pub(crate) fn reaches(&self, last: LogIdForm) -> Result<bool, DiskError> {
         let mut kept = self.lock();
         let is_reached = match *kept {
@@ -144,7 +145,7 @@ mod tests {
         file.hears(3, None);
         file.hears(3, Some(at(2, 50)));
         file.hears(3, Some(at(3, 70)));
-        // The leader's own first entry is missing: others may have decided more before it.
+        // The leader's first entry is missing, and more entries may have been committed before it.
         assert!(!file.reaches(at(2, 60)).expect("is no error"));
         assert!(!file.reaches(at(3, 49)).expect("is no error"));
         assert!(!file.is_whole());

@@ -1,4 +1,4 @@
-//! Files in a directory.
+//! The [`Disk`] implementation for a real directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -10,23 +10,21 @@ use redb::backends::FileBackend;
 use super::history_files::RealFiles;
 use super::{Disk, HistoryFiles};
 
-/// Name of the log file.
 const LOG_FILE: &str = "raft.redb";
 
-/// Name of the directory of the history.
 const HISTORY_DIR: &str = "history";
 
-/// The real disk.
+/// Stores the files in a directory of the local file system.
 #[derive(Debug)]
 pub struct RealDisk {
     dir: PathBuf,
 }
 
 impl RealDisk {
-    /// The files of one store in `dir`, which is made if it does not exist.
+    /// Uses `dir` for the files of one store, creating it if necessary.
     ///
     /// # Errors
-    /// When the directory cannot be made.
+    /// If the directory cannot be created.
     pub fn new(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         Ok(Self { dir: dir.to_owned() })
@@ -76,7 +74,7 @@ impl Disk for RealDisk {
             file.sync_all()
         });
         if let Err(error) = written {
-            // What was written so far would only keep a full disk full.
+            // If the disk is full, the partial file would keep it full.
             let _already_failing = fs::remove_file(&new);
             return Err(error);
         }
@@ -85,7 +83,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// The state holds what only the daemon may read.
+/// Creates files with mode 0600, because only the daemon may read the state.
 fn restrict(options: &mut OpenOptions) -> &mut OpenOptions {
     use std::os::unix::fs::OpenOptionsExt;
     options.mode(0o600)

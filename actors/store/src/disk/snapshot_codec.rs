@@ -1,7 +1,7 @@
-//! How a state becomes bytes and bytes a state.
+//! Encoding and decoding of state snapshots.
 //!
-//! Layout: magic, version, then frames (length and encoded value): the head, then the items; at
-//! the end the SHA-256 of all before it.
+//! Layout: magic, version, a header frame, one frame per item, and the SHA-256 of all preceding
+//! bytes. A frame is a length followed by an encoded value.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ const MAGIC: &[u8; 8] = b"GANTRYSN";
 const SUM_BYTES: usize = 32;
 const LENGTH_BYTES: usize = 4;
 
-/// Encodes a snapshot: `head` says what it is of, its `state` is the whole state.
+/// Encodes a snapshot. `head.state` must be the complete state.
 pub(crate) fn encode(mut head: SnapshotHead) -> Result<Bytes, DiskError> {
     let state = std::mem::take(&mut head.state);
     let hash = state.hash().map_err(|e| DiskError::corrupt("the state", e.to_string()))?;
@@ -54,10 +54,11 @@ pub(crate) fn encode(mut head: SnapshotHead) -> Result<Bytes, DiskError> {
     Ok(bytes.into())
 }
 
-/// Decodes a snapshot; the head that is returned has the whole state in it.
+/// Decodes a snapshot. The returned header contains the complete state.
 ///
 /// # Errors
-/// When it is damaged, or of a level that is none of `levels`; the level is looked at first.
+/// `Corrupt`, `UnknownVersion`, or `Level` if the state level is not in `levels`. The level is
+/// checked before the state is decoded.
 pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskError> {
     let (mut head, mut rest) = split_head(bytes, levels)?;
     for _ in 0..head.n_items {
@@ -74,10 +75,10 @@ pub(crate) fn decode(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskE
     Ok(head)
 }
 
-/// Checks a whole file and reads its head; the state in it is not whole.
+/// Verifies the checksum and decodes only the header, whose state lacks the items.
 ///
 /// # Errors
-/// As [`decode`].
+/// The same as for [`decode`].
 pub(crate) fn decode_head(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, DiskError> {
     split_head(bytes, levels).map(|(head, _)| head)
 }

@@ -1,4 +1,4 @@
-//! The one snapshot that a store keeps.
+//! The snapshot file. A store keeps only its latest snapshot.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,14 +11,13 @@ use super::{Disk, DiskError, snapshot_codec};
 use crate::config::SNAPSHOT_BYTES_MAX;
 use crate::forms::{LogIdForm, SnapshotHead};
 
-/// Name of the snapshot file.
 const SNAPSHOT_FILE: &str = "state.snapshot";
 
-/// Free space that a snapshot leaves for the log. Lower and a snapshot fills the disk, which
-/// ends the store; higher puts snapshots off that would do no harm.
+/// Free space that a snapshot must leave for the log. With less, a snapshot could fill the disk and
+/// stop the store; with more, harmless snapshots would be postponed.
 const SPARE_BYTES: u64 = 1024 * 1024;
 
-/// Counts what is written.
+/// A writer that only counts bytes.
 struct Counted(u64);
 
 impl io::Write for Counted {
@@ -36,13 +35,13 @@ impl io::Write for Counted {
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     disk: Arc<dyn Disk>,
-    /// The last entry in what is kept. Held while the file is replaced, so that a slow build cannot
-    /// put an older snapshot over one that a leader has sent meanwhile.
+    /// The last entry in the stored snapshot. Locked while the file is replaced, so that a slow
+    /// build cannot overwrite a newer snapshot that a leader has sent in the meantime.
     kept: Mutex<Option<LogIdForm>>,
 }
 
 impl SnapshotFile {
-    /// Opens it and reads what is there, whole and checked.
+    /// Opens the file, and decodes and verifies the stored snapshot if there is one.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         levels: Levels,
@@ -54,7 +53,7 @@ impl SnapshotFile {
         Ok((file, Some(head)))
     }
 
-    /// Keeps a snapshot in place of an older one. Says whether it was kept.
+    /// Stores a snapshot unless the stored one is newer. Returns whether it was written.
     pub(crate) fn keep(&self, last: LogIdForm, bytes: &[u8]) -> Result<bool, DiskError> {
         let mut kept = self.lock();
         if kept.is_some_and(|kept| kept > last) {
@@ -76,7 +75,7 @@ impl SnapshotFile {
         Ok(size.0 + SPARE_BYTES <= free)
     }
 
-    /// What is kept, encoded.
+    /// Reads the stored snapshot without decoding it.
     pub(crate) fn bytes(&self) -> Result<Option<Bytes>, DiskError> {
         let read = self.disk.read(SNAPSHOT_FILE);
         Ok(read.map_err(|e| DiskError::io("read", SNAPSHOT_FILE, e))?.map(Bytes::from))

@@ -1,24 +1,23 @@
-//! A log whose making was cut short, by a loss of power or a full disk.
+//! Detection of a log file whose creation was interrupted by a power loss or a full disk.
 //!
-//! redb writes the magic number of a new file last, after everything else of it is flushed, and
-//! refuses a file without one for ever. Such a file has nothing in it yet, so it is made anew. One
-//! that has anything behind its header was in use, and has lost its beginning: that is damage, and
-//! stays refused.
+//! redb writes the magic number of a new file last, after flushing everything else, and never opens
+//! a file without one. Such a file has no data yet, so it is safe to recreate. A file with data
+//! after the header was in use and has lost its header. That is corruption, so it stays an error.
 
 use std::io;
 
 use redb::StorageBackend;
 
-/// Bytes of the magic number.
+/// Length of redb's magic number.
 const MAGIC_BYTES: usize = 9;
 
-/// Where the header ends at the latest: pages follow, which only a log in use has.
+/// Upper bound for the header size. Only a log that was in use has pages after the header.
 const HEADER_BYTES: u64 = 4096;
 
-/// How much is looked at in one go.
+/// Size of one read.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Empties the log if its making was cut short; says whether it was.
+/// Truncates the log if its creation was interrupted, and returns whether it did.
 pub(super) fn begin_anew(log: &dyn StorageBackend) -> io::Result<bool> {
     if log.len()? == 0 || !has_nothing(log)? {
         return Ok(false);
@@ -28,14 +27,14 @@ pub(super) fn begin_anew(log: &dyn StorageBackend) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Whether nothing was ever kept in the file.
+/// Whether the file has neither a magic number nor any data after the header.
 pub(super) fn has_nothing(log: &dyn StorageBackend) -> io::Result<bool> {
     let len = log.len()?;
     let magic = len.min(MAGIC_BYTES as u64);
     Ok(is_zero(log, 0, magic)? && is_zero(log, HEADER_BYTES.min(len), len)?)
 }
 
-/// Whether there is nothing from one offset to another.
+/// Whether all bytes in `offset..end` are zero.
 fn is_zero(log: &dyn StorageBackend, mut at: u64, end: u64) -> io::Result<bool> {
     let mut chunk = vec![0; CHUNK_BYTES];
     while at < end {

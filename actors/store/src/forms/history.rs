@@ -1,31 +1,31 @@
-//! What stands in a segment of the history.
+//! On-disk format of a history segment.
 
 use gantry_model::ids::JobId;
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The beginning of a segment.
+/// The header of a segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SegmentHead {
     /// Position of its first record.
     pub first: u64,
-    /// The chain before that record.
+    /// The hash chain before that record.
     pub chain: String,
 }
 
-/// The end of a segment that gets no more records: what a reader wants to know of it.
+/// The footer of a sealed segment. It lets readers skip the segment without reading the records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SegmentSeal {
-    /// How many records it has.
+    /// Number of records.
     pub count: u64,
-    /// The chain after the last one.
+    /// The hash chain after the last record.
     pub chain: String,
-    /// When its newest record was made.
+    /// Timestamp of the newest record.
     pub newest: Timestamp,
-    /// The lowest and the highest job in it, if there is one.
+    /// The lowest and the highest job ID, if the segment contains jobs.
     pub jobs: Option<(JobId, JobId)>,
-    /// How many of its records are changes of the configuration.
+    /// Number of records that are configuration changes.
     pub changes: u64,
 }

@@ -1,7 +1,7 @@
-//! The forms that leave the process: what is written to disk and sent to peers.
+//! The store's on-disk and wire formats.
 //!
-//! They are ours, versioned, with named fields; the types of the Raft library never leave it.
-//! A test locks their schemas (`tests/it/schema`).
+//! These types are versioned and use named fields. openraft's own types are never serialized. A
+//! test locks the schemas (`tests/it/schema`).
 
 mod history;
 mod record;
@@ -20,8 +20,8 @@ pub use wire::{
 /// Version of the log file: its tables and [`RecordForm`]. A file of another version is refused.
 pub const LOG_VERSION: u32 = 1;
 
-/// Version of the snapshot file: its layout and [`SnapshotHead`] down to the level of its state.
-/// What the state and the items may have depends on that level, which a reader checks first.
+/// Version of the snapshot file: its layout, and [`SnapshotHead`] up to the state level. The schema
+/// of the state and the items depends on that level, which a reader checks first.
 pub const SNAPSHOT_VERSION: u32 = 1;
 
 /// Version of a segment of the history: its layout, [`SegmentHead`], [`SegmentSeal`] and the

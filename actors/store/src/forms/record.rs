@@ -1,4 +1,4 @@
-//! What stands in the log.
+//! Serialized form of log entries, votes and memberships.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use gantry_model::ids::NodeUuid;
 use serde::{Deserialize, Serialize};
 
-/// Where an entry stands in the log. One leader per term, so that the term names it.
+/// Identifies a log entry. There is one leader per term, so the term also identifies the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogIdForm {
@@ -15,48 +15,48 @@ pub struct LogIdForm {
     pub index: u64,
 }
 
-/// A vote: for whom, in which term.
+/// A vote for `node` in `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VoteForm {
     pub term: u64,
     pub node: NodeUuid,
-    /// Whether a quorum granted it: the candidate leads.
+    /// Whether a quorum granted the vote, which makes `node` the leader.
     pub committed: bool,
 }
 
-/// Who holds the log.
+/// The Raft members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembershipForm {
-    /// The voters; two sets while they change from one to the other.
+    /// The voters. There are two sets during a joint-consensus change.
     pub voters: Vec<BTreeSet<NodeUuid>>,
-    /// Those that get the log and do not vote.
+    /// Members that receive the log but do not vote.
     pub learners: BTreeSet<NodeUuid>,
 }
 
 impl MembershipForm {
-    /// Whether this node holds the log, with a vote or without.
+    /// Whether `node` is a voter or a learner.
     #[must_use]
     pub fn has(&self, node: NodeUuid) -> bool {
         self.learners.contains(&node) || self.voters.iter().any(|voters| voters.contains(&node))
     }
 }
 
-/// What an entry of the log carries.
+/// The payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum PayloadForm {
-    /// Nothing: a new leader's first entry.
+    /// The no-op entry with which a new leader starts its term.
     Blank,
     /// An encoded [`gantry_engine::state::Entry`].
     Entry(#[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))] Bytes),
-    /// A change of the members.
+    /// A membership change.
     Membership(MembershipForm),
 }
 
-/// An entry of the log, on disk and between peers.
+/// A log entry as it is stored on disk and sent to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RecordForm {
@@ -65,7 +65,7 @@ pub struct RecordForm {
 }
 
 impl RecordForm {
-    /// Bytes that it is charged in queues and caches.
+    /// Approximate size in memory, for the limits of queues and caches.
     #[must_use]
     pub fn cost_bytes(&self) -> usize {
         let payload = match &self.payload {

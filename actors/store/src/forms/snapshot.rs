@@ -1,8 +1,8 @@
-//! What stands in a snapshot: a head, then items.
+//! Snapshot format: a header followed by items.
 //!
-//! The state is cut into items because one encoded value may not exceed a frame, and a large
-//! cluster's state does. Small parts travel inside the head's state, so that a field that is added
-//! to it is carried without anybody thinking of this file; the hash in the head proves it.
+//! The state is split into items because an encoded value must fit in one frame, and the state of a
+//! large cluster does not. Small fields stay in the header's state, so a new state field is
+//! included without a change to this file. The hash in the header verifies the reassembled state.
 
 use std::sync::Arc;
 
@@ -19,76 +19,74 @@ use serde::{Deserialize, Serialize};
 
 use super::{LogIdForm, MembershipForm};
 
-/// The members, and the entry that made them so.
+/// A membership and the log entry that established it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembershipAt {
-    /// The entry; none before there is a log.
+    /// `None` before the log is initialised.
     pub at: Option<LogIdForm>,
     pub members: MembershipForm,
 }
 
-/// What a snapshot is of.
+/// The header of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotHead {
-    /// The last entry in it.
+    /// The last entry that the snapshot includes.
     pub last: LogIdForm,
-    /// The members as of then.
+    /// The membership as of `last`.
     pub membership: MembershipAt,
-    /// The latest time in any entry up to then.
+    /// The latest timestamp of any entry up to `last`.
     pub at: Timestamp,
-    /// Hash of the state, hexadecimal: what is put together from the items must have it.
+    /// Hexadecimal hash of the complete state, to verify it after reassembly.
     pub state_hash: String,
     /// How many items follow.
     pub n_items: u64,
-    /// The state without what follows as items.
-    // A reader looks at the level before anything else of it, so the level is all that belongs to
-    // the form of a head: the rest is what the level says, and locked with the state itself.
+    /// The state without the parts that follow as items.
+    // A reader checks the level first, so only the level belongs to the header's schema. The rest
+    // depends on the level and is locked with the schema of the state.
     #[cfg_attr(feature = "schema", schemars(with = "StateOfAnyLevel"))]
     pub state: ClusterState,
 }
 
-/// As much of a head as every version of it has, whatever the level of its state. Read before the
-/// head: what follows from a level that is not known need not be understood.
+/// The part of a header that is the same at every state level. It is decoded first, because the
+/// full header of an unsupported level may not be decodable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub struct HeadOfAnyLevel {
     pub state: StateOfAnyLevel,
 }
 
-/// As much of a state as every level of it has.
+/// The part of a state that is the same at every state level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateOfAnyLevel {
-    /// Which rules and variants may be in it.
+    /// The state level, which determines the rules and variants that the state may use.
     pub level: u32,
 }
 
-/// A piece of the state.
+/// One element of a large collection in the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotItem {
-    /// A node.
     Node(NodeUuid, Arc<Node>),
-    /// An entry of the index of nodes.
+    /// An entry of the node name index.
     NodeName(NodeName, NodeUuid),
-    /// An instance.
     Instance(InstanceUuid, Arc<Instance>),
-    /// An entry of the index of instances.
+    /// An entry of the instance name index.
     InstanceName(InstanceName, InstanceUuid),
-    /// What last became of the guest of an instance.
+    /// The latest transitions of an instance's guest.
     Guest(InstanceUuid, Arc<GuestPast>),
     /// A job without its opcodes.
     Job(JobId, Box<JobRecord>),
-    /// The next opcode of a job that stands before it.
+    /// The next opcode of a job. It must come after the job's own item.
     Op(JobId, Box<OpRecord>),
-    /// A job that has not ended.
+    /// The ID of an unfinished job.
     Unfinished(JobId),
     /// Locks of a job.
     Locks(JobId, Arc<Vec<(LockName, LockMode)>>),
-    /// An answered submission.
+    /// The jobs that a submit request created, for deduplicating retries.
     Request(#[cfg_attr(feature = "schema", schemars(with = "String"))] RequestId, Arc<Vec<JobId>>),
-    /// When a submission was answered.
+    /// The revision at which a submit request was applied.
     RequestOrder(Revision, #[cfg_attr(feature = "schema", schemars(with = "String"))] RequestId),
 }

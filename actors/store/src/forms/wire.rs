@@ -1,4 +1,4 @@
-//! What the holders of the log say to each other.
+//! RPC messages between Raft members.
 
 use bytes::Bytes;
 use gantry_model::ids::NodeUuid;
@@ -8,84 +8,78 @@ use serde::{Deserialize, Serialize};
 
 use super::{LogIdForm, RecordForm, VoteForm, WIRE_VERSION};
 
-/// A request of one holder of the log to another.
+/// A request from one Raft member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RaftRequest {
     /// [`WIRE_VERSION`] of the sender.
     pub version: u32,
     pub from: NodeUuid,
-    /// Who is meant; another refuses.
+    /// The intended receiver. Any other node refuses the request.
     pub to: NodeUuid,
-    /// How often the cluster was recovered, as far as the sender's log knows.
+    /// Recovery generation of the sender's log.
     pub lineage: u64,
     pub call: RaftCall,
 }
 
-/// What is asked.
+/// The body of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RaftCall {
-    /// Vote for me.
+    /// Raft's `RequestVote`.
     Vote(VoteCall),
-    /// Would you vote for me? Changes nothing.
+    /// Asks whether the receiver would grant a vote, without changing its state.
     PreVote(VoteCall),
-    /// Append these entries; without any it is a heartbeat.
+    /// Raft's `AppendEntries`. Without entries it is a heartbeat.
     Append(AppendCall),
-    /// Take this piece of a snapshot.
+    /// One chunk of Raft's `InstallSnapshot`.
     InstallSnapshot(SnapshotCall),
-    /// Stand for election now: the leader gives way.
+    /// Tells the next leader to start an election immediately.
     TransferLeader(TransferCall),
-    /// Which hash did your state have after that entry?
+    /// Asks for the hash that the receiver's state had after a given entry.
     StateHash(StateHashCall),
-    /// Which records of the history are before that one?
+    /// Asks for the history records before a given position.
     History(HistoryCall),
-    /// Which state levels does your program know?
+    /// Asks which state levels the receiver supports.
     Levels(LevelsCall),
 }
 
 impl RaftRequest {
-    /// A request in the present version.
+    /// Creates a request with the current wire version.
     #[must_use]
     pub fn new(from: NodeUuid, to: NodeUuid, call: RaftCall) -> Self {
         Self { version: WIRE_VERSION, from, to, lineage: 0, call }
     }
 }
 
-/// A reply of one holder of the log to another.
+/// A reply from one Raft member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RaftReply {
-    /// That of the request.
+    /// The wire version of the request.
     pub version: u32,
-    /// How often the cluster was recovered, as far as the log of who answers knows.
+    /// Recovery generation of the responder's log.
     pub lineage: u64,
     pub answer: RaftAnswer,
 }
 
-/// What is answered.
+/// The body of a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RaftAnswer {
-    /// To a vote or a pre-vote.
+    /// Answers both a vote and a pre-vote.
     Vote(VoteAnswer),
-    /// To an append.
     Append(AppendAnswer),
-    /// To a piece of a snapshot.
     Snapshot(SnapshotAnswer),
-    /// To a transfer.
     Transfer(TransferAnswer),
-    /// To a question for a hash.
     StateHash(StateHashAnswer),
-    /// A piece of the history.
     History(HistoryAnswer),
-    /// What the program knows.
     Levels(LevelsAnswer),
-    /// Not handled: wrong receiver, another version, not understood, or stopped.
+    /// The request was misaddressed, of another version or invalid, or the store has stopped.
     Refused {
-        /// Why, for people.
+        /// A human-readable message.
         reason: String,
     },
 }
@@ -98,7 +92,7 @@ pub struct VoteCall {
     pub vote: VoteForm,
     /// The candidate's last entry.
     pub last: Option<LogIdForm>,
-    /// Whether the leader itself told the candidate to stand.
+    /// Whether the current leader told the candidate to campaign.
     pub leadership_transfer: bool,
 }
 
@@ -106,9 +100,8 @@ pub struct VoteCall {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VoteAnswer {
-    /// The voter's vote now.
+    /// The voter's current vote.
     pub vote: VoteForm,
-    /// Whether it is granted.
     pub granted: bool,
     /// The voter's last entry.
     pub last: Option<LogIdForm>,
@@ -132,59 +125,58 @@ pub struct AppendCall {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AppendAnswer {
-    /// All are in the log.
+    /// All entries were appended.
     Success,
-    /// Those up to this one are in the log.
+    /// The entries up to this one were appended.
     Partial(Option<LogIdForm>),
-    /// The entry before the first one is not there.
+    /// The receiver's log does not contain `prev`.
     Conflict,
-    /// A higher vote was seen: the sender leads no more.
+    /// The receiver has seen a higher vote, so the sender is no longer the leader.
     HigherVote(VoteForm),
 }
 
-/// Names one snapshot.
+/// Identifies a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotId {
-    /// The last entry in it.
+    /// The last entry that the snapshot includes.
     pub last: LogIdForm,
-    /// Its size in bytes.
     pub size_bytes: u64,
     /// SHA-256 of its bytes, hexadecimal.
     pub digest: String,
 }
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotCall {
     /// The leader's vote.
     pub vote: VoteForm,
     pub snapshot: SnapshotId,
-    /// Where the piece begins.
+    /// Byte offset of the chunk in the snapshot.
     pub offset: u64,
     #[cfg_attr(feature = "schema", schemars(with = "Vec<u8>"))]
     pub data: Bytes,
 }
 
-/// Answers a piece of a snapshot.
+/// Answers a chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotAnswer {
-    /// The receiver's vote now.
+    /// The receiver's current vote.
     pub vote: VoteForm,
-    /// Where the next piece must begin; equal to the size when it is installed.
+    /// Byte offset of the next expected chunk. Equals the size once the snapshot is installed.
     pub next: u64,
 }
 
-/// Hands leadership over.
+/// Transfers leadership to the node `to`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransferCall {
-    /// The present leader's vote.
+    /// The current leader's vote.
     pub vote: VoteForm,
     pub to: NodeUuid,
-    /// What it must have in its log.
+    /// The entry that the new leader must have in its log.
     pub last: Option<LogIdForm>,
 }
 
@@ -193,11 +185,11 @@ pub struct TransferCall {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TransferAnswer {
-    /// It stands for election.
+    /// The receiver accepted the transfer.
     Accepted,
-    /// Its vote is another meanwhile.
+    /// The receiver's vote has changed to this one in the meantime.
     VoteChanged(VoteForm),
-    /// It does not have the log yet; this is its last entry.
+    /// The receiver has not caught up yet; this is its last entry.
     LogNotFlushed(Option<LogIdForm>),
 }
 
@@ -205,55 +197,56 @@ pub enum TransferAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateHashCall {
-    /// After the entry of this index.
+    /// The hash is that of the state after the entry with this index.
     pub index: u64,
 }
 
-/// Answers a question for a hash.
+/// Answers a request for a state hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StateHashAnswer {
-    /// The hash, hexadecimal; none if the receiver is not there yet, or does not know any more.
+    /// Hexadecimal. `None` if the receiver has not reached the index or no longer has the hash.
     pub hash: Option<String>,
 }
 
-/// Asks for a piece of the history.
+/// Asks for a chunk of the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryCall {
-    /// The piece ends before this position.
+    /// The chunk must end just before this position.
     pub before: u64,
 }
 
-/// A piece of the history.
+/// A chunk of the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryAnswer {
     /// Position of the first record.
     pub first: u64,
-    /// The chain before it.
+    /// The hash chain before the first record.
     pub chain: String,
-    /// The encoded records; none if the sender does not have them.
+    /// The encoded records. Empty if the responder does not have them.
     #[cfg_attr(feature = "schema", schemars(with = "Vec<Vec<u8>>"))]
     pub records: Vec<Bytes>,
-    /// Where its history begins, if it has all from there to where the piece was to end.
+    /// The responder's first position, if its history has no gaps from there up to `before`.
     pub lowest: Option<u64>,
 }
 
-/// Asks which state levels the receiver's program knows, and whether it could vote. Answered by the
-/// very process that would apply the entries: what it says of its program holds for as long as it
-/// runs, and a log that is whole stays so.
+/// Asks which state levels the receiver supports and whether it could vote.
+///
+/// The process that would apply the entries answers. The answer holds while that process runs,
+/// because its binary cannot change and a complete log stays complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LevelsCall {}
 
-/// Says what a holder of the log is fit for.
+/// The capabilities of a Raft member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LevelsAnswer {
-    /// The state levels that its program knows.
+    /// The state levels that the member supports.
     pub levels: Levels,
-    /// Whether it has the whole log, without which it does not vote.
+    /// Whether the member has the complete log, which it needs in order to vote.
     pub is_whole: bool,
 }
 

@@ -1,5 +1,4 @@
-//! What the holders of the log are fit for: which state levels they know, and whether they could
-//! vote.
+//! Queries for the state levels that other Raft members support and whether they can vote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,20 +14,19 @@ use crate::config::LEVELS_TIMEOUT;
 use crate::error::StoreError;
 use crate::forms::{LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, RaftRequest};
 
-/// Pause before a new holder is asked again whether it has the whole log. Lower costs messages
-/// while it catches up, higher delays its vote.
+/// Interval for polling whether a new member has the complete log. A shorter one costs messages
+/// while the member catches up; a longer one delays its promotion to voter.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 impl Store {
-    /// The levels that this program knows.
+    /// The state levels that this binary supports.
     #[must_use]
     pub fn levels(&self) -> Levels {
         self.inner.stopper.levels
     }
 
-    /// Asks every holder of the log, voter or not, which levels its program knows; nothing of one
-    /// that does not answer. Nothing is remembered: a holder that comes back with another program
-    /// is asked anew.
+    /// Asks every voter and learner which state levels it supports; `None` if it does not answer.
+    /// Nothing is cached, because a member may restart with another binary.
     pub async fn survey_levels(&self) -> BTreeMap<NodeUuid, Option<Levels>> {
         let metrics = self.inner.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
@@ -38,8 +36,8 @@ impl Store {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// Exchanges lineages with another node. The one with the older lineage stops, because the
-    /// cluster was recovered without it.
+    /// Exchanges recovery generations with `node`. The node with the older generation stops,
+    /// because the cluster was recovered without it.
     pub async fn compare_lineage(&self, node: NodeUuid) {
         let _fitness = self.fitness_of(node).await;
     }
@@ -75,7 +73,7 @@ impl Store {
         }
     }
 
-    /// Whether the log may be sent to a node that does not hold it yet.
+    /// Checks that `node` supports the current state level, before it is added as a member.
     pub(super) async fn check_new_holder(&self, node: NodeUuid) -> Result<(), StoreError> {
         let knows = self.fitness_of(node).await.map(|fit| fit.levels);
         let level = self.snapshot().level;
@@ -85,7 +83,7 @@ impl Store {
         Err(StoreError::MemberLevel { node, knows, level })
     }
 
-    /// Waits until another holder has the whole log, at most until then.
+    /// Waits until `node` has the complete log, or fails at `deadline`.
     pub(super) async fn until_whole(
         &self,
         node: NodeUuid,
@@ -100,8 +98,8 @@ impl Store {
         Ok(())
     }
 
-    /// Whether another holder has the whole log. One that has not does not vote: if it were made a
-    /// voter and this leader died, nobody might lead any more.
+    /// Checks that `node` has the complete log. A member with a partial log does not vote, so if it
+    /// became a voter and this leader died, the cluster might be unable to elect a new one.
     pub(super) async fn check_whole(&self, node: NodeUuid) -> Result<(), StoreError> {
         match self.fitness_of(node).await {
             Some(fit) if fit.is_whole => Ok(()),

@@ -1,4 +1,4 @@
-//! Who holds the log, and who leads it.
+//! Membership changes and leadership transfer.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -18,21 +18,22 @@ use crate::leadership::Leadership;
 use crate::raft::convert;
 use crate::raft::types::Config;
 
-/// How long a holder may have been silent that is to lead. It answers every [`HEARTBEAT`], so one
-/// that was silent for several is off or cut off; lower refuses one whose disk had a slow moment.
+/// Longest time since its last response for a member to be eligible as leader. Members answer every
+/// [`HEARTBEAT`], so one that misses several is down or partitioned. A lower value would reject a
+/// member whose disk was briefly slow.
 const SILENCE_MAX: Duration = ELECTION_MAX;
 
-/// How long a new holder may be silent while it gets the log. Nothing else about the holders
-/// changes meanwhile. Lower sends the log again to a machine that was busy; higher delays the
-/// replacement of voters, and the removal of a node, when the new holder has died.
+/// How long a new learner may be unresponsive while it catches up. No other membership change can
+/// run meanwhile. A lower value resends the log to a node that was only busy; a higher one delays
+/// voter replacement and node removal if the learner has died.
 const ABSENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How many entries a holder may lack that is to lead. Nobody may write until it has them; it gets
-/// a thousand within tens of milliseconds.
+/// Most entries by which a member may lag and still be eligible as leader. Writes are blocked until
+/// it has caught up, which takes tens of milliseconds for a thousand entries.
 const LAG_MAX: u64 = 1_000;
 
 impl Store {
-    /// Who holds the log, as far as this node knows.
+    /// The Raft members, as far as this node knows.
     #[must_use]
     pub fn members(&self) -> MembershipForm {
         let metrics = self.inner.raft.server_metrics();
@@ -40,8 +41,8 @@ impl Store {
         convert::membership_form(members.membership())
     }
 
-    /// Who holds the log after the last change that a quorum has. While [`Store::members`] differs,
-    /// a change is under way: if this leader died now, the others might not know of it.
+    /// The last committed membership. While it differs from [`Store::members`], a change is in
+    /// progress and could be lost if this leader died.
     #[must_use]
     pub fn committed_members(&self) -> MembershipForm {
         let metrics = self.inner.raft.server_metrics();
@@ -49,17 +50,18 @@ impl Store {
         convert::membership_form(members.membership())
     }
 
-    /// The term this node is in.
+    /// This node's current Raft term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.inner.raft.server_metrics().borrow_watched().vote.leader_id.term
     }
 
-    /// Sends the log to another node, which does not vote yet; returns when it has caught up.
+    /// Adds `node` as a learner and waits until it has caught up.
     ///
     /// # Errors
-    /// When this node does not lead, the other's program does not know the present level, or it
-    /// stops answering or does not catch up in time. It may be a holder all the same.
+    /// `NotLeader`; `MemberLevel` if the node does not support the current state level; `NotFit` or
+    /// `Timeout` if it stops answering or does not catch up in time. The node may have been added
+    /// despite the error.
     pub async fn add_learner(&self, node: NodeUuid, deadline: Duration) -> Result<(), StoreError> {
         let until = Instant::now() + deadline;
         self.check_new_holder(node).await?;
@@ -87,12 +89,12 @@ impl Store {
         }
     }
 
-    /// Makes these the voters. New ones must have been added as learners before; old ones that are
-    /// not among them go on holding the log.
+    /// Replaces the set of voters. New voters must already be learners. Former voters become
+    /// learners.
     ///
     /// # Errors
-    /// When this node does not lead, a node is no learner, or no quorum answers in time. After a
-    /// time-out the change may still happen.
+    /// `NotLeader`; `NotFit` or `Membership` if a new voter is not a caught-up learner; `Timeout`
+    /// if no quorum answers in time, in which case the change may still take effect.
     pub async fn change_voters(
         &self,
         voters: BTreeSet<NodeUuid>,
@@ -106,11 +108,11 @@ impl Store {
         self.change(async { changing.await.map(drop) }, "the change of voters", deadline).await
     }
 
-    /// Sends the log to a node no more.
+    /// Removes a learner from the membership.
     ///
     /// # Errors
-    /// When this node does not lead, the node votes, or no quorum answers in time. After a time-out
-    /// the change may still happen.
+    /// `NotLeader`; `Membership` if the node is a voter; `Timeout` if no quorum answers in time, in
+    /// which case the change may still take effect.
     pub async fn remove_learner(
         &self,
         node: NodeUuid,
@@ -121,11 +123,11 @@ impl Store {
         self.change(async { changing.await.map(drop) }, "the removal of a holder", deadline).await
     }
 
-    /// Whether another holder could lead at once, as far as this leader knows. Handing over cannot
-    /// be taken back, and until somebody leads again nobody may write.
+    /// Checks that `node` could take over as leader immediately. A transfer cannot be undone, and
+    /// writes are blocked until there is a leader again.
     ///
     /// # Errors
-    /// When it does not vote, has not answered lately, or lacks much of the log.
+    /// `NotFit` if the node is not a voter, has not answered recently, or lags too far behind.
     pub fn check_fit_to_lead(&self, node: NodeUuid) -> Result<(), StoreError> {
         let refuse = |reason| Err(StoreError::NotFit { node, reason });
         if !self.members().voters.iter().all(|voters| voters.contains(&node)) {
@@ -140,8 +142,8 @@ impl Store {
         }
     }
 
-    /// How long ago another holder has answered this leader last; nothing if it has not, or this
-    /// node does not lead.
+    /// Time since `node` last answered this leader. `None` if it never has, or if this node is not
+    /// the leader.
     #[must_use]
     pub fn heard_from(&self, node: NodeUuid) -> Option<Duration> {
         let metrics = self.inner.raft.metrics();
@@ -150,8 +152,8 @@ impl Store {
         Some(heard.elapsed())
     }
 
-    /// Waits for an answer to something that is sent from now on: one that has just died has
-    /// answered lately, too.
+    /// Waits for `node` to answer a message sent after this call. An earlier answer proves nothing,
+    /// because the node may have died since.
     async fn until_it_answers(&self, node: NodeUuid) -> Result<(), StoreError> {
         let since = Instant::now();
         while self.heard_from(node).is_none_or(|ago| ago >= since.elapsed()) {
@@ -163,7 +165,7 @@ impl Store {
         Ok(())
     }
 
-    /// How many entries of this leader's log another holder is not known to have.
+    /// Number of this leader's entries that `node` has not acknowledged.
     fn lag_of(&self, node: NodeUuid) -> Option<u64> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -171,10 +173,10 @@ impl Store {
         Some(metrics.last_log_index.unwrap_or_default().saturating_sub(has))
     }
 
-    /// Hands leadership to another voter; returns when it leads.
+    /// Transfers leadership to another voter and waits until it is the leader.
     ///
     /// # Errors
-    /// When this node does not lead, the other is not fit to, or does not take over in time.
+    /// `NotLeader`; `NotFit` if `to` is not eligible; `Timeout` if it does not take over in time.
     pub async fn transfer_leadership(
         &self,
         to: NodeUuid,
@@ -191,7 +193,7 @@ impl Store {
         self.until_it_answers(to).await?;
         self.check_fit_to_lead(to)?;
         let inner = &self.inner;
-        // From here on the others wait for nothing before they elect.
+        // From here on the other members no longer wait for this leader's lease to expire.
         inner.handed_over.store(self.term(), Ordering::Release);
         let trigger = inner.raft.trigger();
         let handing = inner.context.clone().enter(trigger.transfer_leader(to));

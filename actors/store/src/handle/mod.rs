@@ -1,7 +1,7 @@
-//! The handle that everybody else holds: [`Store`].
+//! [`Store`], the public handle to the replicated log.
 //!
-//! Actors of the master propose and read through it, the daemon passes requests of peers to it.
-//! Deliberately absent: what a command means (the engine's state decides that).
+//! The master's actors propose and read through it, and the daemon passes it the requests of peers.
+//! The engine's state machine interprets the commands.
 
 mod levels;
 mod members;
@@ -36,12 +36,12 @@ use crate::raft::refusal::Refusal;
 use crate::raft::stopper::{Halt, Stopper};
 use crate::raft::types::Raft;
 
-/// Longest wait at shutdown for the log's writer: it has at most one transaction in hand. Lower
-/// leaves the file open on a slow disk, higher delays the end of a daemon whose disk hangs.
+/// How long shutdown waits for the log writer, which has at most one transaction in progress. A
+/// lower value leaves the file open on a slow disk; a higher one delays exit if the disk hangs.
 pub const SHUTDOWN_WAIT: Duration = Duration::from_secs(10);
 
-/// The replicated log and the state it leads to. A clone is the same store. When the last clone is
-/// dropped the store ends as if the process had been killed; [`Store::shutdown`] ends it in order.
+/// The replicated log and its state machine. Clones share the same store. Dropping the last clone
+/// stops the store as if the process had been killed; [`Store::shutdown`] stops it gracefully.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -60,11 +60,11 @@ struct Inner {
     points: Arc<Points>,
     history: Arc<History>,
     leadership: Arc<watch::Sender<Leadership>>,
-    /// The last term in which this node has told another one to lead; 0 is none.
+    /// The last Raft term in which this node started a leadership transfer, or 0.
     handed_over: AtomicU64,
-    /// Held from the stamp of an entry until it is in the queue: times in the log never go back.
+    /// Held from timestamping an entry until it is queued, so that timestamps are in log order.
     order: tokio::sync::Mutex<()>,
-    /// Whether its end is wanted.
+    /// Whether shutdown or abort was requested.
     ends: AtomicBool,
     writer_ended: watch::Receiver<bool>,
     threads: Mutex<Vec<OwnThread>>,
@@ -74,11 +74,12 @@ struct Inner {
 impl Store {
     /// Opens the store; an empty directory becomes an empty store.
     ///
-    /// A node that is its only voter leads when this returns, and everything that it ever
-    /// acknowledged is applied. Otherwise the state may lag until a leader is heard of.
+    /// If this node is the only voter, it is the leader when this returns and has applied every
+    /// entry that it ever acknowledged. Otherwise the state may lag until a leader makes contact.
     ///
     /// # Errors
-    /// When the files cannot be used, are corrupt, of another version or of another node.
+    /// [`OpenError::Disk`] if the files are unreadable, corrupt, of another version or of another
+    /// node. See [`OpenError`] for the other cases.
     pub async fn open(config: StoreConfig) -> Result<Self, OpenError> {
         let node = node::start(&config).await?;
         let inner = Inner {
@@ -104,7 +105,7 @@ impl Store {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// This node.
+    /// The UUID of this node.
     #[must_use]
     pub fn node(&self) -> NodeUuid {
         self.inner.node
@@ -116,15 +117,15 @@ impl Store {
         self.inner.log.is_initialised()
     }
 
-    /// Why nothing is written any more: the disk has failed, the state was found to differ from
-    /// that of the other holders, or the log has reached a level that this program does not know.
-    /// What was applied until then can still be read.
+    /// Why the store no longer accepts writes: the disk failed, the state diverged from that of the
+    /// other members, or the log reached an unsupported state level. The state that was applied
+    /// until then is still readable.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         self.inner.failure()
     }
 
-    /// Waits until the log has ended, and says why.
+    /// Waits until the store has stopped and returns the reason.
     pub async fn ended(&self) -> LogEnd {
         let mut leadership = self.leadership();
         drop(leadership.wait_for(|now| *now == Leadership::Stopped).await);
@@ -137,21 +138,21 @@ impl Store {
         }
     }
 
-    /// How many transactions of the log the disk has flushed since the store was opened, and how
-    /// long they took together. Every change waits for one.
+    /// Number and total duration of log flushes since the store was opened. Every change waits for
+    /// a flush.
     #[must_use]
     pub fn flushes(&self) -> (u64, Duration) {
         self.inner.log.flushes()
     }
 
-    /// Whether this node leads, and whom it follows otherwise.
+    /// Subscribes to this node's Raft role.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// Handles a request of another holder of the log. Always answers; what cannot be handled is
-    /// refused with a reason.
+    /// Handles a request from another Raft member. If the request cannot be handled, the reply is
+    /// a refusal with the reason.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         let inner = &self.inner;
         let version = request.version;
@@ -182,8 +183,8 @@ impl Store {
         self.reply(version, answer)
     }
 
-    /// The reply to somebody who may not speak to holders of the log. It still says which lineage
-    /// this log has: a holder that the cluster has left behind learns of it by that.
+    /// Builds the reply to a peer that may not send Raft requests. The reply still carries the
+    /// recovery generation, so that a member left out of a recovery learns of it.
     #[must_use]
     pub fn refusal(&self, reason: String) -> RaftReply {
         self.reply(WIRE_VERSION, RaftAnswer::Refused { reason })
@@ -199,10 +200,10 @@ impl Store {
         inner.context.clone().enter(admitting).await
     }
 
-    /// Ends the store in order: what is queued is written, the files are closed.
+    /// Stops the store gracefully: flushes queued writes and closes the files.
     ///
     /// # Errors
-    /// When the disk does not come to an end.
+    /// [`StoreError::Timeout`] if the log writer does not finish within [`SHUTDOWN_WAIT`].
     pub async fn shutdown(&self) -> Result<(), StoreError> {
         let inner = &self.inner;
         inner.ends.store(true, Ordering::Release);
@@ -218,7 +219,7 @@ impl Store {
         Ok(())
     }
 
-    /// Ends the store at once, as a crash does: nothing that is queued is written.
+    /// Stops the store immediately and discards queued writes, like a crash.
     pub fn abort(&self) {
         self.inner.end();
     }

@@ -1,7 +1,7 @@
-//! The moments around a commit at which a process can be made to die.
+//! Failpoints before and after a commit.
 //!
-//! Part of the product like the crash points of node calls: tests of real daemons use it. What
-//! dying means, and at which commit, is the business of whoever watches.
+//! Like the failpoints of node calls, they are in the release binary because tests use them on real
+//! daemons. The registered hook decides whether and how the process dies.
 
 use std::sync::Arc;
 
@@ -9,20 +9,19 @@ use gantry_engine::state::Command;
 
 use super::Store;
 
-/// When.
+/// A point in a proposal at which the commit hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CommitMoment {
-    /// Nothing of the entry is anywhere.
+    /// The entry has not been written anywhere yet.
     Before,
-    /// A majority has it on disk and it is applied here; whoever proposed it has not been told.
+    /// The entry is committed and applied here, but the proposer has not been told yet.
     After,
 }
 
 impl CommitMoment {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::Before, Self::After];
 
-    /// The word for it.
+    /// The name of the failpoint.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -32,13 +31,12 @@ impl CommitMoment {
     }
 }
 
-/// Told of every command that this node proposes, before and after its commit.
+/// Called before and after the commit of every command that this node proposes.
 pub type CommitWatcher = Arc<dyn Fn(CommitMoment, &Command) + Send + Sync>;
 
 impl Store {
-    /// Sets who is told of commits. Only the first call counts.
+    /// Registers the commit hook. Later calls are ignored.
     pub fn watch_commits(&self, watcher: CommitWatcher) {
-        // A second watcher would be told of what the first did not survive.
         drop(self.inner.commit_watcher.set(watcher));
     }
 

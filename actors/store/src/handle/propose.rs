@@ -20,31 +20,32 @@ use crate::error::{ProposeError, StoreError};
 use crate::raft::stopper::Halt;
 use crate::raft::types::{Config, Proposal};
 
-/// Longest wait for the first entry of a cluster. It needs this node's disk only.
+/// Timeout for committing a cluster's first entry, which involves only this node's disk.
 pub const BOOTSTRAP_WAIT: Duration = Duration::from_secs(30);
 
 /// A committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Index of its entry.
+    /// The log index of the command's entry.
     pub revision: Revision,
-    /// What applying it answered.
+    /// The result of applying the command.
     pub applied: Applied,
 }
 
-/// How one offer of an entry to Raft ended without an answer.
+/// Why one attempt to propose an entry failed.
 enum Offer {
-    /// Certainly not taken, and it is worth offering again.
+    /// Raft did not accept the entry, and a retry may succeed.
     NotYet,
     Failed(ProposeError),
 }
 
 impl Store {
-    /// Makes this node the first voter of a new log and `init` its first command. Called again
-    /// after a crash in between it completes what was begun.
+    /// Initialises the log with this node as the only voter and `init` as the first command. If a
+    /// crash interrupts it, calling it again completes the work.
     ///
     /// # Errors
-    /// When the store holds a cluster already, or the disk fails.
+    /// `AlreadyInitialised` if there is a cluster already, `Refused` if the state machine rejects
+    /// `init`, and `Propose` or `Storage` if the disk fails.
     pub async fn bootstrap(&self, init: InitCluster) -> Result<(), StoreError> {
         let inner = &self.inner;
         if self.snapshot().cluster.is_some() {
@@ -71,11 +72,12 @@ impl Store {
         }
     }
 
-    /// Begins this node's reign. To be called when it has become the leader; only what is proposed
-    /// under the reign that is returned is accepted from then on.
+    /// Starts a new master term for this node. Call it after the node has become the Raft leader.
+    /// From then on, the state machine accepts only commands that carry the returned term.
     ///
     /// # Errors
-    /// When this node does not lead, or the entry is not committed in time.
+    /// [`StoreError::Propose`] if this node is not the leader or the entry is not committed in
+    /// time.
     pub async fn take_over(&self, deadline: Duration) -> Result<ReignId, StoreError> {
         let command = Command::TakeOver { node: self.inner.node };
         let committed = self
@@ -92,12 +94,14 @@ impl Store {
         }
     }
 
-    /// Proposes a command and waits until it is committed and applied here. Stamps it with the
-    /// clock, never before an earlier entry. Offers it again while there is no leader or the
-    /// leader has no lease yet, as shortly after an election; it is in the log at most once.
+    /// Proposes a command and waits until it is committed and applied on this node.
+    ///
+    /// The entry is timestamped with the clock, but not before an earlier entry. The call retries
+    /// while there is no leader or the leader has no lease yet, as is the case shortly after an
+    /// election. The command is appended at most once.
     ///
     /// # Errors
-    /// See [`ProposeError`]; [`ProposeError::had_no_effect`] tells what is certain.
+    /// See [`ProposeError`]. The outcome is unknown unless [`ProposeError::had_no_effect`] is true.
     pub async fn propose(
         &self,
         command: Command,
@@ -189,7 +193,7 @@ impl Inner {
             ClientWriteError::LogEntryDiscarded(ForwardToLeader { leader_id, .. }) => {
                 Offer::Failed(ProposeError::LeaderChanged { leader: leader_id })
             }
-            // Neither is asked for by a plain entry.
+            // These cannot occur for a normal entry.
             ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_) => {
                 Offer::Failed(ProposeError::NotLeader { leader: None })
@@ -203,7 +207,7 @@ impl Inner {
                 return ProposeError::Diverged { reason: reason.to_string() };
             }
             Some(Halt::Level(unknown)) => return ProposeError::Level(unknown.clone()),
-            // What failed says it.
+            // `failure` below describes these.
             Some(Halt::Outdated { .. } | Halt::Ahead { .. }) | None => {}
         }
         match self.failure() {

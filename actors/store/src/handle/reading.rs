@@ -26,7 +26,7 @@ use crate::leadership::Leadership;
 use crate::offline::KeptLog;
 use crate::raft::runtime::NodeInstant;
 
-/// The state as of one revision. Never changes; a clone is free.
+/// An immutable view of the state at one revision. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     state: Arc<ClusterState>,
@@ -34,8 +34,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Why this state must not be believed: it was found to differ from that of the other holders
-    /// before it was read. Nobody may be answered from it, and nothing decided.
+    /// Returns the reason if this node was known to have diverged when the snapshot was taken. Such
+    /// a state must not be used for answers or decisions.
     #[must_use]
     pub fn divergence(&self) -> Option<&str> {
         self.divergence.as_deref()
@@ -51,15 +51,15 @@ impl Deref for Snapshot {
 }
 
 impl Store {
-    /// The state that is applied here now. It may lag behind the leader's; whether it is to be
-    /// believed at all, [`Snapshot::divergence`] says.
+    /// Returns this node's applied state, which may lag behind the leader's. Check
+    /// [`Snapshot::divergence`] before trusting it.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let state = self.inner.published.state.borrow().clone();
         Snapshot { state, divergence: self.inner.log.divergence().cloned() }
     }
 
-    /// All that is applied here now, to be kept elsewhere. Cheap; encoding it is not.
+    /// Captures the applied state for a backup. This is cheap, but encoding the result is not.
     #[must_use]
     pub fn kept(&self) -> KeptLog {
         let state = ClusterState::clone(&self.snapshot());
@@ -71,7 +71,7 @@ impl Store {
         if snapshot.divergence.is_some() { Err(self.inner.stopped()) } else { Ok(snapshot) }
     }
 
-    /// The revision of [`Store::snapshot`], as it changes.
+    /// Subscribes to the revision of [`Store::snapshot`].
     #[must_use]
     pub fn revision_watch(&self) -> watch::Receiver<Revision> {
         self.inner.published.revision.subscribe()
@@ -80,7 +80,7 @@ impl Store {
     /// Waits until the state is at `revision` or later.
     ///
     /// # Errors
-    /// When it is not in time, or the state here is not that of the other holders.
+    /// `Behind` if the revision is not reached in time, `Diverged` if this node has diverged.
     pub async fn wait_for(
         &self,
         revision: Revision,
@@ -98,28 +98,28 @@ impl Store {
         }
     }
 
-    /// A job that has left the state. Only what this node has applied counts: ask the leader.
+    /// Looks up an archived job. Only entries applied on this node count, so call it on the leader.
     ///
     /// # Errors
-    /// When the files of the history cannot be read, or are corrupt.
+    /// [`StoreError::History`] if the history files are unreadable or corrupt.
     pub async fn archived_job(&self, job: JobId) -> Result<Archived, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.find(job)).await
     }
 
-    /// The newest jobs that have left the state, at most `max`. Reads their files: slow.
+    /// Returns up to `max` of the newest archived jobs. Slow, because it reads the history files.
     ///
     /// # Errors
-    /// When the files of the history cannot be read, or are corrupt.
+    /// [`StoreError::History`] if the history files are unreadable or corrupt.
     pub async fn archived_jobs(&self, max: usize) -> Result<ArchivedJobs, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.newest_jobs(max)).await
     }
 
-    /// The last few records of the history among these positions.
+    /// Returns a page with the newest history records in `positions`.
     ///
     /// # Errors
-    /// When the files of the history cannot be read, or are corrupt.
+    /// [`StoreError::History`] if the history files are unreadable or corrupt.
     pub async fn history(&self, positions: std::ops::Range<u64>) -> Result<Earlier, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.earlier(positions.start, positions.end)).await
@@ -135,10 +135,12 @@ impl Store {
         }
     }
 
-    /// Whether this node leads for certain: a majority has answered something that was sent within
-    /// the leader's lease, and elects nobody else before that is over. What this node has applied
-    /// is then all that was ever acknowledged. A leader that is cut off goes on leading in its own
-    /// eyes; it must not answer questions from its state. Asks nobody, and waits for nothing.
+    /// Whether this node holds a valid leader lease. Does no I/O and never waits.
+    ///
+    /// The lease is valid if a quorum has acknowledged a message sent within the lease period,
+    /// because these members elect no other leader until it expires. The applied state then has
+    /// every acknowledged write. A partitioned leader still considers itself the leader, but must
+    /// not answer queries from its state.
     #[must_use]
     pub fn holds_lease(&self) -> bool {
         if *self.inner.leadership.borrow() != Leadership::Leader {
@@ -147,7 +149,7 @@ impl Store {
         if !fault_injection::holds(Guard::Lease) {
             return true;
         }
-        // Asked for every message from outside: looked at where it is, not copied.
+        // This runs for every external message, so borrow the membership instead of cloning it.
         let is_alone = |voters: &BTreeSet<NodeUuid>| voters.iter().eq([&self.inner.node]);
         let server = self.inner.raft.server_metrics();
         let voters_alone = {
@@ -157,7 +159,7 @@ impl Store {
         if voters_alone {
             return true;
         }
-        // Whoever was told to lead may do so already, lease or not.
+        // The target of a leadership transfer may already be the leader, regardless of the lease.
         if self.inner.handed_over.load(Ordering::Acquire) == self.term() {
             return false;
         }
@@ -165,11 +167,11 @@ impl Store {
         acked.is_some_and(|acked| NodeInstant::now() < acked.into_inner() + ELECTION_MAX)
     }
 
-    /// A linearizable read: the state with everything that was acknowledged, by whomever, before
-    /// this was called. Only the leader can answer; it asks a quorum whether it still leads.
+    /// A linearizable read: the state includes every write acknowledged before this call. Only the
+    /// leader can serve it, and it first confirms its leadership with a quorum.
     ///
     /// # Errors
-    /// When this node does not lead, or no quorum confirms it in time.
+    /// `NotLeader`; `NoQuorum` or `Timeout` if no quorum confirms the leader in time.
     pub async fn read_index(&self, deadline: Duration) -> Result<Snapshot, StoreError> {
         let until = Instant::now() + deadline;
         loop {

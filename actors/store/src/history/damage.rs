@@ -1,8 +1,8 @@
-//! Segments that cannot be read any more: noticed, named, replaced by what another holder has.
+//! Tracking of damaged history segments and their replacement from other members.
 //!
-//! Noticed when somebody reads them: each record has a checksum, and all of them lead to the chain
-//! in the seal. Deliberately absent: looking for damage without a reader, and damage of the head or
-//! the seal itself, which is named when the history is opened.
+//! Damage is detected when a segment is read: each record has a checksum, and the records must
+//! produce the hash chain in the seal. There is no background scrubbing. A damaged header or seal
+//! is reported when the history is opened.
 
 use bytes::Bytes;
 use gantry_engine::state::HistoryHead;
@@ -12,16 +12,16 @@ use super::fetch::{FillError, Mismatch};
 use super::segment::{Summary, file_name, sealed_segment};
 use crate::disk::DiskError;
 
-/// What is known of a damaged segment.
+/// Repair status of a damaged segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Damage {
-    /// Whether all other holders were asked for it, and none had it.
+    /// Whether no other member can provide the segment.
     nobody_has_it: bool,
 }
 
 impl History {
-    /// A segment could not be read. Says whether another holder may still have it; if not, the
-    /// error is all there is to say.
+    /// Records that a segment could not be read. Returns whether another member may still have it;
+    /// if not, the caller should report the error.
     pub(super) fn note_damage(&self, summary: &Summary, error: &DiskError) -> bool {
         let first = summary.before.count;
         let mut inner = self.inner();
@@ -31,21 +31,21 @@ impl History {
         let error = gantry_wire::ErrorChain(error).to_string();
         let segment = file_name(first);
         tracing::error!(segment, error, "a segment of the history is damaged");
-        // Only a sealed one is whole elsewhere; the last one goes on growing here.
+        // Only a sealed segment can be fetched as a whole; the last one is still growing.
         inner.damaged.insert(first, Damage { nobody_has_it: !summary.is_sealed });
         drop(inner);
         self.gap.notify_one();
         summary.is_sealed
     }
 
-    /// The newest of the damaged segments that others may have.
+    /// The newest damaged segment that is sealed and can therefore be fetched.
     pub(super) fn damaged(&self) -> Option<Summary> {
         let inner = self.inner();
         let mut firsts = inner.damaged.keys().rev();
         firsts.find_map(|first| inner.segments.get(first).filter(|found| found.is_sealed).cloned())
     }
 
-    /// All others were asked for a damaged segment in vain.
+    /// Records that no other member could provide a damaged segment.
     pub(super) fn nobody_has(&self, summary: &Summary) {
         let first = summary.before.count;
         let mut inner = self.inner();
@@ -56,7 +56,7 @@ impl History {
         }
     }
 
-    /// Puts what another holder has in the place of a damaged segment. Blocks.
+    /// Replaces a damaged segment with records from another member. Blocks.
     pub(super) fn replace(&self, damaged: &Summary, records: &[Bytes]) -> Result<(), FillError> {
         let (whole, bytes) = sealed_segment(damaged.before.clone(), records)?;
         if whole.after != damaged.after {
@@ -67,7 +67,7 @@ impl History {
         put.map_err(|e| FillError::Disk(DiskError::io("replace", &name, e)))?;
         let mut inner = self.inner();
         inner.damaged.remove(&damaged.before.count);
-        // Unless it was removed for its age meanwhile: then the file goes again.
+        // If the segment has expired in the meantime, its file is removed again below.
         if let Some(segment) = inner.segments.get_mut(&damaged.before.count) {
             *segment = whole;
             tracing::info!(segment = name, "a damaged segment of the history was replaced");
@@ -79,11 +79,11 @@ impl History {
     }
 }
 
-/// The pieces of one segment, as they come from another holder, newest first.
+/// Reassembles a segment from chunks, which arrive newest first.
 #[derive(Debug)]
 pub(super) struct Pieces {
     from: u64,
-    /// What is still missing ends here.
+    /// End of the range that is still missing.
     until: HistoryHead,
     /// Newest first.
     records: Vec<Bytes>,
@@ -96,12 +96,13 @@ impl Pieces {
         Self { from, until, records: Vec::new() }
     }
 
-    /// Where the next piece must end; none when all is there.
+    /// Where the next chunk must end, or `None` if the segment is complete.
     pub(super) fn wanted(&self) -> Option<&HistoryHead> {
         (self.until.count > self.from).then_some(&self.until)
     }
 
-    /// Takes records whose last one is right before what is wanted, and where they begin.
+    /// Adds a chunk that starts at `begin` and ends at [`Pieces::wanted`]. Records that precede the
+    /// segment are dropped.
     pub(super) fn take(&mut self, begin: HistoryHead, records: &[Bytes]) {
         let foreign = self.from.saturating_sub(begin.count);
         let own = records.iter().skip(usize::try_from(foreign).unwrap_or(usize::MAX));
@@ -109,7 +110,7 @@ impl Pieces {
         self.until = begin;
     }
 
-    /// All of them, oldest first.
+    /// Returns the records, oldest first.
     pub(super) fn into_records(mut self) -> Vec<Bytes> {
         self.records.reverse();
         self.records

@@ -1,4 +1,4 @@
-//! Fetching what is missing from the other holders of the log.
+//! Fetching of missing history from the other Raft members.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::forms::{HistoryAnswer, HistoryCall, RaftAnswer, RaftCall, RaftRequest
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 
-/// Fills the gaps of a history, and replaces what is damaged in it.
+/// Background task that fills gaps in the history and replaces damaged segments.
 pub(crate) struct Fetcher {
     pub(crate) this: NodeUuid,
     pub(crate) history: Arc<History>,
@@ -28,18 +28,17 @@ pub(crate) struct Fetcher {
     pub(crate) node: Arc<NodeContext>,
 }
 
-/// Why a piece from another replica was not taken.
+/// Why a chunk from another replica was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FillError {
-    /// It is not what was asked for, or not what this replica's chain says.
+    /// The chunk is not the requested one or does not match this replica's hash chain.
     #[error(transparent)]
     Wrong(Mismatch),
-    /// It could not be kept.
     #[error("cannot store it")]
     Disk(#[source] DiskError),
 }
 
-/// How a piece from another replica differs from what was expected.
+/// How a chunk from another replica differs from the expected one.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Mismatch {
     #[error("it ends at {end}, records before {expected} were asked for")]
@@ -55,7 +54,7 @@ pub(super) enum Mismatch {
 }
 
 impl Fetcher {
-    /// Fills gaps and replaces what is damaged as they appear, until this node ends.
+    /// Repairs gaps and damaged segments as they appear, until the store stops.
     pub(crate) async fn run(self) {
         loop {
             let gap = self.history.inner().gap();
@@ -83,7 +82,7 @@ impl Fetcher {
         members.membership().nodes().map(|(n, _)| *n).filter(|n| *n != self.this).collect()
     }
 
-    /// What another holder has before this position; none if it does not say.
+    /// Requests the records before position `before`. `None` if the member does not answer.
     async fn ask(&self, to: NodeUuid, before: u64) -> Option<HistoryAnswer> {
         let call = RaftCall::History(HistoryCall { before });
         let request = RaftRequest::new(self.this, to, call);
@@ -94,7 +93,7 @@ impl Fetcher {
         }
     }
 
-    /// Asks one after the other; says whether something was gained.
+    /// Asks each member in turn for the end of `gap`. Returns whether the gap became smaller.
     async fn fetch(&self, gap: &Gap) -> bool {
         let others = self.others();
         let mut n_without = 0;
@@ -109,11 +108,11 @@ impl Fetcher {
             match self.node.blocking(move || history.fill(&wanted, &answer)).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => not_taken(*to, &error),
-                // This node ends.
+                // The store is stopping.
                 Err(_) => return false,
             }
         }
-        // Everybody has everything, and it begins here: the rest was removed for its age.
+        // Every other member's history starts after the gap, so the missing records have expired.
         let is_gone = !others.is_empty() && n_without == others.len();
         if is_gone {
             self.history.inner().floor = gap.until.count;
@@ -121,7 +120,7 @@ impl Fetcher {
         is_gone
     }
 
-    /// Asks one after the other for a whole segment; says whether it was replaced.
+    /// Asks each member in turn for a damaged segment. Returns whether the segment was replaced.
     async fn replace(&self, damaged: &Summary) -> bool {
         for to in self.others() {
             let Some(records) = self.whole(to, damaged).await else { continue };
@@ -130,7 +129,7 @@ impl Fetcher {
             match self.node.blocking(move || history.replace(&at, &records)).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => not_taken(to, &error),
-                // This node ends.
+                // The store is stopping.
                 Err(_) => return false,
             }
         }
@@ -138,7 +137,7 @@ impl Fetcher {
         false
     }
 
-    /// All records of a segment as another holder has them, each piece checked against the next.
+    /// Fetches all records of a segment from one member, verifying the hash chain of each chunk.
     async fn whole(&self, from: NodeUuid, damaged: &Summary) -> Option<Vec<Bytes>> {
         let mut pieces = Pieces::of(damaged);
         while let Some(wanted) = pieces.wanted() {
@@ -161,7 +160,7 @@ fn not_taken(from: NodeUuid, error: &FillError) {
     tracing::error!(%from, error = %ErrorChain(error), "a piece of history was rejected");
 }
 
-/// A piece must end where it was asked to, and lead to the chain that is known there.
+/// Checks that a chunk ends at the position of `until` and produces its hash chain.
 fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillError> {
     let end = answer.first.saturating_add(answer.records.len() as u64);
     if end != until.count {
@@ -175,10 +174,10 @@ fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillEr
 }
 
 impl History {
-    /// Takes records from another replica into the gap. Blocks.
+    /// Stores records from another replica in the gap. Blocks.
     pub(super) fn fill(&self, gap: &Gap, answer: &HistoryAnswer) -> Result<(), FillError> {
         check_chain(answer, &gap.until)?;
-        // What is below the gap is there already.
+        // Skip the records before the gap, which are already stored.
         let n_below = gap.from.saturating_sub(answer.first);
         let n_below = usize::try_from(n_below).unwrap_or(usize::MAX).min(answer.records.len());
         let (below, missing) = answer.records.split_at(n_below);

@@ -1,17 +1,18 @@
-//! The history: what has left the state, in files beside the log.
+//! The history: records archived from the state, stored in files next to the log.
 //!
-//! Records come from applying entries, in order of their positions, and stand in segments: files
-//! that only grow, are sealed when they are full, and go as a whole when they are too old. A record
-//! is on disk before a snapshot is kept in whose state it is counted; what a crash takes comes
-//! again when the entries behind the snapshot are applied again, and is not doubled, because a
-//! record has its position. What a replica never applied, because it got a snapshot, it fetches
-//! from the others (`fetch`), newest first, each piece checked against the chain in its own state.
-//! So it does with a segment that turns out to be damaged when it is read (`damage`): the others
-//! are read on, it is fetched as a whole and takes the place of the damaged one; until then, or
-//! when nobody has it, it is named.
+//! Applying log entries emits records with consecutive positions. They are stored in segments:
+//! append-only files that are sealed when full and deleted as a whole when they expire.
 //!
-//! The state machine feeds it, [`crate::Store`] reads it. Deliberately absent: what is archived
-//! (the state decides).
+//! A record is flushed before any snapshot that counts it is stored. Records lost in a crash are
+//! emitted again when the entries after the snapshot are replayed. Their positions prevent
+//! duplicates.
+//!
+//! A replica that installed a snapshot lacks the records of the entries that it skipped. It fetches
+//! them from the other members (`fetch`), newest first, and verifies each chunk against the hash
+//! chain in its own state. A damaged segment is replaced in the same way (`damage`). Until then, or
+//! if no member has it, readers are told about it and can still read the other segments.
+//!
+//! The state machine decides what is archived and appends it; [`crate::Store`] reads it.
 
 mod damage;
 mod fetch;
@@ -43,37 +44,37 @@ use crate::disk::{DiskError, HistoryFiles};
 pub(crate) struct History {
     files: Box<dyn HistoryFiles>,
     inner: Mutex<Inner>,
-    /// Held while files change, so that nobody waits for a disk who only hands over records.
+    /// Serializes file writes. Separate from `inner`, so that `push` never waits for the disk.
     writing: Mutex<()>,
-    /// Told when something became missing, or was found to be damaged.
+    /// Wakes the fetcher when a gap or a damaged segment appears.
     gap: Notify,
 }
 
 #[derive(Debug)]
 struct Inner {
-    /// By the position of their first record.
+    /// Keyed by the position of the first record.
     segments: BTreeMap<u64, Summary>,
-    /// The end of what is on disk: the next segment or record begins here.
+    /// End of the records on disk. The next record starts here.
     durable: HistoryHead,
-    /// What is not on disk yet; the first has the position `durable.count`.
+    /// Records not yet on disk. The first has the position `durable.count`.
     pending: VecDeque<Emitted>,
     pending_bytes: usize,
-    /// Records below this position are gone for good, here and everywhere.
+    /// Records below this position have expired and are not fetched.
     floor: u64,
-    /// By the position of their first record: segments that could not be read.
+    /// Unreadable segments, keyed by the position of the first record.
     damaged: BTreeMap<u64, Damage>,
 }
 
-/// Records that are missing here.
+/// A range of records that this replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Gap {
-    /// From this position on.
+    /// Position of the first missing record.
     from: u64,
-    /// Position after the last one that is missing, and the chain that must come out there.
+    /// Position after the last missing record, and the expected hash chain at that position.
     until: HistoryHead,
 }
 
-/// One change of a file.
+/// One append to a segment file.
 struct Work {
     name: String,
     len: u64,
@@ -84,12 +85,12 @@ struct Work {
 }
 
 impl History {
-    /// Takes what applying an entry gave out. Says whether so much waits that it should be flushed.
+    /// Queues the records that an entry emitted. Returns whether the caller should flush.
     pub(crate) fn push(&self, emitted: Vec<Emitted>) -> bool {
         let mut inner = self.inner();
         for one in emitted {
             let next = inner.durable.count + inner.pending.len() as u64;
-            // Entries that are applied again after a restart give out what is there already.
+            // Entries replayed after a restart emit records that are already stored.
             if one.record.position == next {
                 inner.pending_bytes += one.encoded.len();
                 inner.pending.push_back(one);
@@ -98,7 +99,7 @@ impl History {
         inner.pending_bytes >= HISTORY_FLUSH_BYTES
     }
 
-    /// Makes everything durable that was handed over.
+    /// Makes all queued records durable.
     pub(crate) fn flush(&self) -> Result<(), DiskError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         self.flush_locked()
@@ -118,8 +119,8 @@ impl History {
                 inner.durable = work.summary.after.clone();
                 inner.segments.insert(work.summary.before.count, work.summary);
             }
-            // Sealed only when its records are durable: a torn append could leave a seal behind
-            // records that did not reach the disk.
+            // Seal only after the records are durable. Otherwise a torn append could leave a seal
+            // after records that never reached the disk.
             if is_full {
                 self.seal_tail()?;
                 self.retire()?;
@@ -127,7 +128,7 @@ impl History {
         }
     }
 
-    /// A snapshot was installed: what it counts and was never handed over is missing from now on.
+    /// Advances to the `head` of an installed snapshot. The skipped records become a gap.
     pub(crate) fn installed(&self, head: &HistoryHead) -> Result<(), DiskError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         self.flush_locked()?;
@@ -144,7 +145,7 @@ impl History {
         Ok(())
     }
 
-    /// The last segment gets no more records.
+    /// Seals the last segment if it is still open.
     fn seal_tail(&self) -> Result<(), DiskError> {
         let tail = self.inner().tail().cloned();
         tail.map_or(Ok(()), |tail| self.seal(tail))
@@ -161,7 +162,7 @@ impl History {
         Ok(())
     }
 
-    /// Removes the oldest segments while they are too old or too many.
+    /// Removes the oldest segments until the age and size limits are met.
     fn retire(&self) -> Result<(), DiskError> {
         loop {
             let oldest = self.inner().too_old();
@@ -178,7 +179,7 @@ impl History {
 }
 
 impl Inner {
-    /// The segment that gets the next record; none if that begins a new one.
+    /// The segment that receives the next record, or `None` if a new one must be started.
     fn tail(&self) -> Option<&Summary> {
         let (_, last) = self.segments.last_key_value()?;
         (!last.is_sealed && last.after.count == self.durable.count).then_some(last)
@@ -215,7 +216,7 @@ impl Inner {
         Ok(Some(Work { name, len, bytes, n_records, summary, is_full }))
     }
 
-    /// Takes the oldest segment out, if it is to go. The newest always stays.
+    /// Removes and returns the oldest segment if it has expired. The newest is always kept.
     fn too_old(&mut self) -> Option<Summary> {
         let newest = self.newest();
         let n_records: u64 = self.segments.values().map(Summary::count).sum();
@@ -239,12 +240,12 @@ impl Inner {
         self.segments.values().map(|summary| summary.changes).sum()
     }
 
-    /// The time that ages are counted from: that of the log, not of a clock.
+    /// The reference time for expiry. It comes from the log, not from the clock.
     fn newest(&self) -> Timestamp {
         self.segments.last_key_value().map(|(_, last)| last.newest).unwrap_or_default()
     }
 
-    /// The newest records that are missing.
+    /// The newest range of missing records.
     fn gap(&self) -> Option<Gap> {
         let mut until = self.durable.clone();
         for summary in self.segments.values().rev() {

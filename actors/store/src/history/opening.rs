@@ -1,4 +1,4 @@
-//! Opening a history: what a crash has torn is cut off, what is corrupt is named.
+//! Opening the history: torn writes are truncated and corruption is reported.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -13,13 +13,13 @@ use super::segment::{
 use super::{History, Inner};
 use crate::disk::{DiskError, HistoryFiles};
 
-/// Longest head of a segment: some 100 bytes are needed.
+/// Upper bound for a segment header, which needs about 100 bytes.
 const HEAD_BYTES_MAX: u64 = 4096;
 
 impl History {
-    /// Opens what is there. `kept` is the head in the snapshot that is kept: what it counts was
-    /// durable, so if it is not there any more it is corrupt or was never here; what is behind it
-    /// comes again and may be torn.
+    /// Opens the history. `snapshot_head` is the history head in the stored snapshot. Records
+    /// before it were durable, so if they are missing they are corrupt or were never on this node.
+    /// Records after it may be torn, and will be emitted again.
     pub(crate) fn open(
         files: Box<dyn HistoryFiles>,
         kept: &HistoryHead,
@@ -59,7 +59,7 @@ impl History {
         Ok(history)
     }
 
-    /// Whatever is not the last segment gets no more records; a crash may have come in between.
+    /// Seals all segments except the last, in case a crash prevented that.
     fn seal_full(&self) -> Result<(), DiskError> {
         let last = self.inner().segments.last_key_value().map(|(first, _)| *first);
         let open: Vec<Summary> = {
@@ -71,7 +71,8 @@ impl History {
     }
 }
 
-/// Two segments may have a gap between them, but not an overlap, and no other chain.
+/// Checks that a segment neither overlaps the previous one nor breaks its hash chain. A gap is
+/// allowed only within the range that the snapshot covers.
 fn check_follows(
     end: Option<&HistoryHead>,
     summary: &Summary,
@@ -90,7 +91,7 @@ fn check_follows(
     Ok(())
 }
 
-/// Opens one segment; none if nothing of it was durable.
+/// Opens one segment. Returns `None` if no part of it was durable.
 fn open_segment(
     files: &dyn HistoryFiles,
     first: u64,
@@ -112,7 +113,7 @@ fn open_segment(
             }
             Ok(Some(summary))
         }
-        // Not even its head reached the disk, and nothing in it was counted on.
+        // Not even the header reached the disk, and the snapshot counts none of the records.
         Err(DiskError::Corrupt { .. }) if first >= kept.count => {
             tracing::warn!(segment = name, "removed an incomplete segment");
             files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
@@ -134,7 +135,7 @@ pub(super) fn read(
     Ok(bytes)
 }
 
-/// Head and seal of a sealed segment; none if it ends in no seal.
+/// Summarizes a segment from its header and seal. Returns `None` if it has no valid seal.
 fn read_seal(files: &dyn HistoryFiles, first: u64, len: u64) -> Result<Option<Summary>, DiskError> {
     let name = file_name(first);
     let Some(end) = len.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
@@ -144,11 +145,11 @@ fn read_seal(files: &dyn HistoryFiles, first: u64, len: u64) -> Result<Option<Su
     let Some(begin) = end.checked_sub(seal_len as u64) else { return Ok(None) };
     let head = read(files, &name, 0, len.min(HEAD_BYTES_MAX))?;
     let seal = read(files, &name, begin, seal_len as u64)?;
-    // A torn append may have left its end without its middle: then it is scanned like any other.
+    // A torn append may have written only the trailer. The caller then scans the segment.
     Ok(summary_of(first, &head, &seal, len).ok())
 }
 
-/// Reads a segment that is not sealed. Behind what the snapshot counts its end may be torn.
+/// Scans an unsealed segment. Records after those that the snapshot counts may be torn.
 fn scan(first: u64, bytes: &[u8], kept: &HistoryHead) -> Result<Summary, DiskError> {
     let mut frames = Frames::begin(first, bytes)?;
     let mut summary = Summary::empty(frames.head()?, frames.at() as u64);
@@ -168,7 +169,7 @@ fn scan(first: u64, bytes: &[u8], kept: &HistoryHead) -> Result<Summary, DiskErr
                 summary.add(&record, encoded);
                 summary.len = frames.at() as u64;
             }
-            // A seal that stands there whole was seen before.
+            // An intact seal would have been found by `read_seal`.
             Ok(Found::Seal | Found::End) => return Ok(summary),
             Err(_) if position >= kept.count => return Ok(summary),
             Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! Reading the history, for people and for other replicas.
+//! Reading the history, for queries and for other replicas.
 
 use bytes::Bytes;
 use gantry_engine::state::{HistoryHead, HistoryRecord};
@@ -13,15 +13,13 @@ use crate::config::{HISTORY_CHUNK_BYTES, SEGMENT_RECORDS};
 use crate::disk::DiskError;
 use crate::forms::HistoryAnswer;
 
-/// What the history knows of a job.
+/// The result of looking up a job in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Archived {
-    /// This.
     Found(Box<JobRecord>),
-    /// Nothing yet: a part of the history is missing or damaged here, and is still being fetched
-    /// from another replica.
+    /// Not found so far, but missing or damaged history is still being fetched from other replicas.
     BeingFetched,
-    /// Nothing: it was never there, or it was removed for its age.
+    /// The job was never archived or has expired.
     Unknown,
 }
 
@@ -30,32 +28,32 @@ pub enum Archived {
 pub struct ArchivedJobs {
     /// Newest first.
     pub jobs: Vec<JobRecord>,
-    /// Whether a part of the history is still being fetched, so that some may be missing.
+    /// Whether some jobs may be missing because history is still being fetched.
     pub being_fetched: bool,
-    /// Parts that are damaged and that no other replica has: what is wrong with each.
+    /// An error message for each damaged segment that no other replica has.
     pub damaged: Vec<String>,
 }
 
-/// The records before a position of the history.
+/// A page of history records, read backwards from a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Earlier {
-    /// The next few, newest first, without a gap. Never empty.
+    /// Consecutive records, newest first. Never empty.
     Records(Vec<HistoryRecord>),
-    /// They are missing or damaged here, and are being fetched from another replica.
+    /// The records are missing or damaged here and are being fetched from another replica.
     BeingFetched,
-    /// There are none, or they were removed for their age.
+    /// The records never existed or have expired.
     Gone,
 }
 
-/// What was left out while segments were read.
+/// The segments that a read had to skip.
 struct Unread {
-    /// Some of it is missing or damaged, and another replica may have it.
+    /// Whether a skipped segment may still be fetched from another replica.
     being_fetched: bool,
-    /// What is wrong with the rest.
+    /// The errors of the segments that cannot be fetched.
     damaged: Vec<DiskError>,
 }
 
-/// The records of one segment, decoded when they are looked at.
+/// The records of one segment, decoded on access.
 struct Records {
     first: u64,
     bytes: Vec<u8>,
@@ -78,10 +76,10 @@ impl Records {
 }
 
 impl History {
-    /// Looks for a job. A damaged segment hides nothing but what is in it. Blocks.
+    /// Looks up a job, skipping damaged segments. Blocks.
     ///
     /// # Errors
-    /// When the job may be in a segment that is damaged and that no other replica has.
+    /// If the job may be in a damaged segment that no other replica has.
     pub(crate) fn find(&self, job: JobId) -> Result<Archived, DiskError> {
         let (segments, has_gap) = {
             let inner = self.inner();
@@ -113,7 +111,7 @@ impl History {
         }
     }
 
-    /// The newest jobs, at most `max`, of the segments that can be read. Blocks.
+    /// Returns up to `max` of the newest jobs from the readable segments. Blocks.
     pub(crate) fn newest_jobs(&self, max: usize) -> Result<ArchivedJobs, DiskError> {
         let (mut jobs, segments, being_fetched) = {
             let inner = self.inner();
@@ -140,7 +138,7 @@ impl History {
         Ok(ArchivedJobs { jobs, being_fetched: unread.being_fetched, damaged })
     }
 
-    /// Some records from `lowest` up to, but without, `before`. Blocks.
+    /// Returns a page with the newest records in `lowest..before`. Blocks.
     pub(crate) fn earlier(&self, lowest: u64, before: u64) -> Result<Earlier, DiskError> {
         let summary = {
             let inner = self.inner();
@@ -169,13 +167,13 @@ impl History {
         positions.map(|at| records.get(at)).collect::<Result<_, _>>().map(Earlier::Records)
     }
 
-    /// The records before a position, for another replica: some of them, from one segment. Blocks.
+    /// Returns a chunk for another replica: records of one segment that end at `before`. Blocks.
     pub(crate) fn chunk_before(&self, before: u64) -> Result<HistoryAnswer, DiskError> {
         let (summary, lowest) = {
             let inner = self.inner();
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
             let summary = below.filter(|s| before > 0 && s.holds(before - 1)).cloned();
-            // With a gap of its own it cannot say where everything begins.
+            // A replica with a gap cannot tell where the history begins.
             let lowest = inner.gap().is_none().then(|| {
                 let first = inner.segments.first_key_value().map(|(first, _)| *first);
                 first.unwrap_or(inner.durable.count)
@@ -201,7 +199,7 @@ impl History {
         Ok(HistoryAnswer { first, chain: head.chain, records: copied.collect(), lowest })
     }
 
-    /// Reads a segment; notes what cannot be read and goes on without it.
+    /// Reads a segment, or records in `skipped` why it is unreadable.
     fn records_or(&self, summary: &Summary, unread: &mut Unread) -> Option<Records> {
         match self.records(summary) {
             Ok(records) => return records,
@@ -211,7 +209,7 @@ impl History {
         None
     }
 
-    /// Reads a segment; none if it was removed for its age just now.
+    /// Reads a segment. Returns `None` if it has just expired and was removed.
     fn records(&self, summary: &Summary) -> Result<Option<Records>, DiskError> {
         let first = summary.before.count;
         let bytes = match read(self.files.as_ref(), &file_name(first), 0, summary.len) {

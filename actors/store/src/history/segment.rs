@@ -1,8 +1,8 @@
-//! A segment of the history as bytes.
+//! Encoding and decoding of history segments.
 //!
-//! Layout: magic, version, then frames (kind, length, checksum, bytes): the head, the records, and
-//! when it gets no more of them a seal, whose length and another magic end the file. The checksum
-//! of a frame is over its position too, so that one in the wrong place is found.
+//! Layout: magic, version, then frames of kind, length, checksum and content. The frames are the
+//! header, the records and, in a sealed segment, the seal. The seal's length and a second magic end
+//! the file. A frame's checksum also covers its position, which detects misplaced frames.
 
 use std::ops::Range;
 
@@ -22,9 +22,9 @@ const MAGIC: &[u8; 8] = b"GANTRYHI";
 const END_MAGIC: &[u8; 8] = b"GANTRYHE";
 const PREFIX_BYTES: usize = MAGIC.len() + size_of::<u32>();
 const FRAME_HEAD_BYTES: usize = 1 + size_of::<u32>() + RECORD_SUM_BYTES;
-/// Bytes behind the seal: its length and the magic.
+/// Size of the trailer after the seal: the seal's length and the end magic.
 pub(super) const TRAILER_BYTES: usize = size_of::<u32>() + END_MAGIC.len();
-/// Longest seal: some 200 bytes are needed.
+/// Upper bound for a seal, which needs about 200 bytes.
 const SEAL_BYTES_MAX: usize = 4096;
 
 /// Kinds of frames.
@@ -37,7 +37,7 @@ pub(super) fn file_name(first: u64) -> String {
     format!("history-{first:020}")
 }
 
-/// The position that a file name names.
+/// Parses the first position of a segment from its file name.
 pub(super) fn position_in(name: &str) -> Option<u64> {
     name.strip_prefix("history-").filter(|digits| digits.len() == 20)?.parse().ok()
 }
@@ -58,7 +58,7 @@ fn encoded<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>, DiskError> {
     gantry_wire::encode(value).map_err(|source| DiskError::Encode { what: what.to_owned(), source })
 }
 
-/// How a segment begins.
+/// Encodes the start of a segment: magic, version and header frame.
 pub(super) fn head_bytes(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
     let form = SegmentHead { first: head.count, chain: head.chain.clone() };
     let mut bytes = Vec::new();
@@ -68,29 +68,28 @@ pub(super) fn head_bytes(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
     Ok(bytes)
 }
 
-/// A record in a segment.
+/// Appends a record frame to `bytes`.
 pub(super) fn push_record(bytes: &mut Vec<u8>, position: u64, content: &[u8]) {
     frame(bytes, RECORD, position, content);
 }
 
-/// What is known of a segment without reading it.
+/// Metadata of a segment, available without reading its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Summary {
-    /// Position and chain before its first record.
+    /// Position and hash chain before the first record.
     pub(super) before: HistoryHead,
-    /// The same after its last.
+    /// Position and hash chain after the last record.
     pub(super) after: HistoryHead,
     pub(super) newest: Timestamp,
     pub(super) jobs: Option<(JobId, JobId)>,
-    /// How many of its records are changes of the configuration.
+    /// Number of records that are configuration changes.
     pub(super) changes: u64,
     pub(super) is_sealed: bool,
-    /// Bytes of the file that are meant.
+    /// Length of the valid part of the file, in bytes.
     pub(super) len: u64,
 }
 
 impl Summary {
-    /// Of a segment without records.
     pub(super) fn empty(before: HistoryHead, len: u64) -> Self {
         let after = before.clone();
         let newest = Timestamp::default();
@@ -105,7 +104,7 @@ impl Summary {
         (self.before.count..self.after.count).contains(&position)
     }
 
-    /// Counts one more record in; its bytes are counted elsewhere.
+    /// Accounts for one more record. The caller updates `len`.
     pub(super) fn add(&mut self, record: &HistoryRecord, encoded: &[u8]) {
         self.after = self.after.after(encoded);
         self.newest = self.newest.max(record.at);
@@ -116,7 +115,7 @@ impl Summary {
         }
     }
 
-    /// How it ends when it gets no more records.
+    /// Encodes the seal and the trailer.
     pub(super) fn seal_bytes(&self) -> Result<Vec<u8>, DiskError> {
         let form = SegmentSeal {
             count: self.count(),
@@ -134,7 +133,7 @@ impl Summary {
     }
 }
 
-/// A whole segment of these records, as a file.
+/// Builds a sealed segment from `records`. Returns its summary and the file content.
 pub(super) fn sealed_segment(
     before: HistoryHead,
     records: &[Bytes],
@@ -154,14 +153,14 @@ pub(super) fn sealed_segment(
     Ok((summary, bytes))
 }
 
-/// Length of the seal in front of the trailer that ends a file, if one does.
+/// Returns the length of the seal, or `None` if `trailer` is not a valid trailer.
 pub(super) fn seal_len(trailer: &[u8; TRAILER_BYTES]) -> Option<usize> {
     let (length, magic) = trailer.split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length) as usize;
     (magic == END_MAGIC && length <= SEAL_BYTES_MAX).then_some(length)
 }
 
-/// Reads head and seal of a sealed segment.
+/// Decodes the header and the seal of a sealed segment.
 pub(super) fn summary_of(
     first: u64,
     head: &[u8],
@@ -241,13 +240,11 @@ pub(super) struct Frames<'a> {
     at: usize,
 }
 
-/// What was found next.
+/// The result of reading the next frame.
 pub(super) enum Found {
-    /// The record with this position; its bytes.
+    /// The byte range of the record's content.
     Record(Range<usize>),
-    /// The seal.
     Seal,
-    /// The end.
     End,
 }
 
@@ -267,7 +264,7 @@ impl<'a> Frames<'a> {
         Ok(Self { first, bytes, at: PREFIX_BYTES })
     }
 
-    /// Where the next frame begins.
+    /// Byte offset of the next frame.
     pub(super) fn at(&self) -> usize {
         self.at
     }
@@ -288,7 +285,7 @@ impl<'a> Frames<'a> {
         Ok(HistoryHead { count: first, chain: form.chain })
     }
 
-    /// The record at `position`, or what stands there instead.
+    /// Reads the next frame, which must be the record at `position` or the seal.
     pub(super) fn next(&mut self, position: u64) -> Result<Found, DiskError> {
         if self.at == self.bytes.len() {
             return Ok(Found::End);
@@ -318,7 +315,7 @@ pub(super) enum RecordError {
     WrongPosition { found: u64 },
 }
 
-/// Decodes a record and checks that it is the one that is meant.
+/// Decodes a record and checks that it has the expected position.
 pub(super) fn record_at(position: u64, encoded: &[u8]) -> Result<HistoryRecord, RecordError> {
     let record = HistoryRecord::decode(encoded).map_err(RecordError::Undecodable)?;
     if record.position != position {

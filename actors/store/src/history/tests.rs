@@ -1,4 +1,4 @@
-//! Crashes, corruption, age and gaps of one history.
+//! Tests for crashes, corruption, expiry and gaps in the history.
 
 use gantry_engine::state::{Emitted, HistoryEvent, HistoryHead, HistoryRecord};
 use gantry_model::ids::{JobAttempt, JobId, Revision};
@@ -12,7 +12,7 @@ use super::{Archived, Earlier, Gap, History};
 use crate::config::{HISTORY_CHANGES_KEPT, HISTORY_KEPT, HISTORY_RECORDS_MAX, SEGMENT_RECORDS};
 use crate::disk::{Disk, DiskError, FaultyDisk};
 
-/// What the state gives out: record 0 holds job 1, and so on.
+/// Emits records as the state machine does. Record 0 holds job 1, and so on.
 #[derive(Clone, Default)]
 struct Source {
     head: HistoryHead,
@@ -71,7 +71,7 @@ fn filled(disk: &FaultyDisk, source: &Source) -> History {
     history
 }
 
-/// Reads everything back as another replica would, checked against the chain.
+/// Reads all records back as another replica would, and verifies the hash chain.
 fn check_whole(history: &History, source: &Source) {
     let mut until = source.head.clone();
     while until.count > 0 {
@@ -106,7 +106,7 @@ fn a_crash_at_any_append_loses_and_doubles_nothing() {
                 kept += some.len() as u64;
             }
             drop(history);
-            // The entries behind the last snapshot are applied again.
+            // The entries after the last snapshot are replayed.
             let history = open(&disk, &source.head_at(kept)).expect("repairs what is torn");
             history.push(source.from(kept));
             history.flush().expect("the medium works again");
@@ -126,7 +126,7 @@ fn a_torn_end_is_cut_off_and_comes_again() {
     let source = Source::with(20);
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk, &source));
-    // Ten of them were counted by a snapshot; the last is damaged.
+    // The snapshot counts ten records. The last of the twenty is damaged.
     let (name, len) = disk.files().expect("the medium works").remove(0);
     disk.flip_bit_of(&name, len - 3, 1).expect("the medium works");
     let history = open(&disk, &source.head_at(10)).expect("repairs");
@@ -183,7 +183,7 @@ fn a_damaged_segment_is_replaced_by_what_another_replica_has_and_by_nothing_else
     let mut pieces = Pieces::of(&damaged);
     while let Some(wanted) = pieces.wanted() {
         let answer = there.chunk_before(wanted.count).expect("reads");
-        // One record too many of the segment before it, as from segments that are cut otherwise.
+        // Include a record of the previous segment, as if the peer had other segment boundaries.
         let begin = source.head_at(answer.first - 1);
         let before = source.all[answer.first as usize - 1].encoded.clone().into();
         let records: Vec<_> = std::iter::once(before).chain(answer.records).collect();
@@ -253,7 +253,7 @@ fn what_a_snapshot_skipped_is_filled_from_another_replica_newest_first() {
     here.push(source.all[..10].to_vec());
     here.installed(&source.head).expect("the medium works");
     assert_eq!(here.find(JobId(500)).expect("reads"), Archived::BeingFetched);
-    // It goes on meanwhile.
+    // New records keep arriving in the meantime.
     let before = source.head.count;
     source.emit(5);
     here.push(source.from(before));

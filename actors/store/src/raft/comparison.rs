@@ -1,16 +1,16 @@
-//! Comparing the state with that of the other holders of the log.
+//! Detection of state divergence by comparing state hashes between Raft members.
 //!
-//! Whenever the index of an applied entry is a multiple of the snapshot interval, every holder
-//! takes a clone of its state, hashes it off the apply path, and asks all others for the hash that
-//! theirs had at the same entry. Who holds the log is asked of the membership that was in effect
-//! at that entry, so that all of them decide alike; a lone holder has nobody to compare with, and
-//! neither clones nor hashes. What more than half of the holders have is right, whoever leads;
-//! a holder that has something else stops: it applies, votes, serves and proposes nothing any
-//! more, leaves a mark on its disk, and is not opened again until its log has been cleared. A
-//! wrong state is thereby found wherever it is, the leader's included.
+//! After each entry whose index is a multiple of the snapshot interval, every member clones its
+//! state, hashes it off the apply path, and asks the other members for their hashes at that index.
+//! The membership in effect at that entry decides whether to compare, so all members decide alike.
+//! A sole member neither clones nor hashes.
 //!
-//! The state machine feeds it, `inbound` answers the others from it. Deliberately absent: what is
-//! in a state, and finding out where two differ.
+//! The majority's hash is correct, even if the leader disagrees. A member with another hash stops
+//! applying, voting, serving and proposing. It writes a marker file and cannot be reopened until
+//! its log has been cleared.
+//!
+//! The state machine submits the states, and `inbound` serves the hashes to other members. This
+//! module does not find out where two states differ.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,14 +32,14 @@ use crate::config::{
 };
 use crate::forms::{RaftAnswer, RaftCall, RaftRequest, StateHashCall};
 
-/// A state to be compared, as it was after the entry of this index.
+/// The state after the entry with this index, waiting to be compared.
 #[derive(Debug)]
 pub(crate) struct Point {
     index: u64,
     state: ClusterState,
 }
 
-/// Where the state machine hands over its states, and the others find their hashes.
+/// The queue of states to compare, and the recent hashes for other members to query.
 #[derive(Debug)]
 pub(crate) struct Points {
     every: u64,
@@ -54,13 +54,12 @@ impl Points {
         (Arc::new(points), waiting)
     }
 
-    /// The state after the entry of this index, and how many held the log then; a clone is taken
-    /// where it is to be compared.
+    /// Called after each applied entry. Queues a clone of the state if it is due for comparison.
     pub(crate) fn applied(&self, index: u64, n_holders: usize, state: &ClusterState) {
         if !self.is_point(index, n_holders) {
             return;
         }
-        // What is applied again after a restart comes faster than it is hashed.
+        // Replay after a restart is faster than hashing.
         if self.queue.try_send(Point { index, state: state.clone() }).is_err() {
             tracing::debug!(index, "skipping a state comparison: earlier ones are still running");
         }
@@ -70,7 +69,7 @@ impl Points {
         index != 0 && index.is_multiple_of(self.every) && n_holders > 1
     }
 
-    /// The hash of this node's state after that entry, if it was compared and is not forgotten.
+    /// The hash of this node's state after entry `index`, if it was computed and is still cached.
     pub(crate) fn hash_at(&self, index: u64) -> Option<String> {
         self.hashes().get(&index).cloned()
     }
@@ -88,18 +87,18 @@ impl Points {
     }
 }
 
-/// What the hashes of all holders say of this node's.
+/// The result of comparing this node's hash with those of the other members.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// More than half have what this node has; these have something else.
+    /// A majority agrees with this node. `differ` lists the members that disagree.
     Right { differ: Vec<NodeUuid> },
-    /// This node has something else than these.
+    /// This node has diverged from `others`.
     Wrong { others: Vec<NodeUuid> },
     /// Too few have answered.
     Open { differ: Vec<NodeUuid> },
 }
 
-/// `answers` are those of the others, `n_holders` counts this node too.
+/// Decides whether `own_hash` is correct. `answers` excludes this node; `n_members` includes it.
 fn judge(
     own: &str,
     answers: &BTreeMap<NodeUuid, String>,
@@ -118,7 +117,7 @@ fn judge(
     if let Some(others) = by_hash.into_values().find(|nodes| nodes.len() * 2 > n_holders) {
         return Verdict::Wrong { others };
     }
-    // All have answered and no more than half agree: the leader's word counts.
+    // If all have answered and there is no majority, the leader's hash wins.
     let leads_otherwise = leader.is_some_and(|leader| differ.contains(&leader));
     if answers.len() + 1 >= n_holders && leads_otherwise {
         return Verdict::Wrong { others: leader.into_iter().collect() };
@@ -126,7 +125,7 @@ fn judge(
     Verdict::Open { differ }
 }
 
-/// What the comparison needs of its node.
+/// The background task that compares state hashes.
 pub(crate) struct Comparison {
     pub(crate) this: NodeUuid,
     pub(crate) points: Arc<Points>,
@@ -145,7 +144,7 @@ struct Undecided {
 }
 
 impl Comparison {
-    /// Compares whatever comes, until this node ends or is found to differ.
+    /// Compares queued states until the store stops or this node is found to have diverged.
     pub(crate) async fn run(self, mut waiting: mpsc::Receiver<Point>) {
         let mut open: Option<Undecided> = None;
         loop {
@@ -158,7 +157,7 @@ impl Comparison {
             };
             let Some(next) = next else { return };
             if let Some(point) = next {
-                // A newer one replaces one that could not be decided: it says the same and more.
+                // A newer comparison supersedes an undecided one, because it covers more entries.
                 open = self.hash(point).await.or(open);
             }
             let Some(mut current) = open.take() else { continue };
@@ -181,7 +180,7 @@ impl Comparison {
                 tracing::error!(index, %error, "the state has no hash");
                 return None;
             }
-            // This node ends.
+            // The store is stopping.
             Err(_) => return None,
         };
         tracing::debug!(index, took = ?since.elapsed(), "the state is compared");
@@ -216,7 +215,7 @@ impl Comparison {
 
     fn judge(&self, current: &Undecided) -> Verdict {
         let holders = self.holders();
-        // One that was removed meanwhile has no say.
+        // Ignore the answers of members that have been removed in the meantime.
         let answers: BTreeMap<NodeUuid, String> = current
             .answers
             .iter()
@@ -237,7 +236,7 @@ impl Comparison {
         }
     }
 
-    /// This node takes no part any more.
+    /// Stops this node because it has diverged from `others`.
     async fn stop(&self, current: &Undecided, others: &[NodeUuid]) {
         let named: Vec<String> = others.iter().map(ToString::to_string).collect();
         let reason = format!(

@@ -1,7 +1,7 @@
-//! What belongs to one node: its randomness and its tasks.
+//! Per-node context: the node's RNG and its tasks.
 //!
-//! A task-local, not a thread-local: simulated nodes share a thread. Every task that Raft spawns
-//! inherits it, so that a node can be ended as a whole, as a crash does.
+//! The context is task-local rather than thread-local, because simulated nodes share a thread.
+//! Every task that Raft spawns inherits it, so that a whole node can be aborted as in a crash.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,11 +17,11 @@ tokio::task_local! {
     static CURRENT: Arc<NodeContext>;
 }
 
-/// Tasks remembered before those that have ended are forgotten. Lower sweeps more often, higher
-/// keeps more dead handles; a node has some dozen live ones.
+/// Number of task handles at which finished ones are removed. A node has a few dozen live tasks. A
+/// lower value sweeps more often; a higher one keeps more dead handles.
 const TASKS_BEFORE_SWEEP: usize = 256;
 
-/// What belongs to one node.
+/// The RNG and the tasks of one node.
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     rng: Mutex<StdRng>,
@@ -45,12 +45,12 @@ impl NodeContext {
         CURRENT.try_with(Arc::clone).expect("raft's tasks are spawned inside a node context")
     }
 
-    /// Runs a future as a part of this node.
+    /// Runs a future with this context as the current one.
     pub(crate) fn enter<F: Future>(self: Arc<Self>, future: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, future)
     }
 
-    /// Spawns a task that ends with this node.
+    /// Spawns a task that is aborted together with this node.
     pub(crate) fn spawn<F>(self: &Arc<Self>, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -68,7 +68,8 @@ impl NodeContext {
         task
     }
 
-    /// Runs work that blocks: elsewhere where there is an elsewhere, otherwise here and now.
+    /// Runs blocking work on tokio's blocking pool, or inline if the store has no threads of its
+    /// own.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -81,7 +82,7 @@ impl NodeContext {
         }
     }
 
-    /// Ends all tasks where they stand.
+    /// Aborts all tasks of this node.
     pub(crate) fn abort(&self) {
         self.ended.store(true, Ordering::Release);
         for task in self.tasks().drain(..) {

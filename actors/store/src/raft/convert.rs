@@ -1,4 +1,4 @@
-//! Between the library's types and our forms, by hand.
+//! Conversions between openraft's types and our serialized types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) fn log_id_form(id: &LogId) -> LogIdForm {
 }
 
 pub(crate) fn log_id(form: LogIdForm) -> LogId {
-    // In this mode the leader's id in a log id is its term alone; the node does not matter.
+    // With one leader per term, a log ID stores only the term, so any node will do.
     let any_node = NodeUuid(uuid::Uuid::nil());
     LogId::new(LeaderId::new(form.term, any_node).to_committed(), form.index)
 }
@@ -44,8 +44,7 @@ pub(crate) fn membership_form(membership: &Membership) -> MembershipForm {
     }
 }
 
-/// # Errors
-/// When a set of voters is empty: no quorum could ever be found.
+/// Converts a membership. Fails if a set of voters is empty, since it could never form a quorum.
 pub(crate) fn membership(form: MembershipForm) -> Result<Membership, DiskError> {
     let ids: BTreeSet<NodeUuid> = form.voters.iter().flatten().copied().collect();
     let nodes: BTreeMap<NodeUuid, EmptyNode> =
@@ -74,8 +73,7 @@ pub(crate) fn record_form(entry: &LogEntry) -> RecordForm {
     RecordForm { id: log_id_form(&entry.log_id), payload }
 }
 
-/// # Errors
-/// When the entry in it is not one that a program with these levels knows.
+/// Decodes a record. Fails if its entry is not supported at `levels`.
 pub(crate) fn log_entry(record: RecordForm, levels: Levels) -> Result<LogEntry, DiskError> {
     let payload = match record.payload {
         PayloadForm::Blank => EntryPayload::Blank,

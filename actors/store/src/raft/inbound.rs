@@ -1,4 +1,4 @@
-//! Requests from the other holders of the log.
+//! Handling of requests from other Raft members.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,7 @@ use crate::forms::{
 };
 use crate::history::History;
 
-/// What has come in of a snapshot.
+/// The snapshot that is being received, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Incoming(Mutex<Option<Pieces>>);
 
@@ -39,7 +39,7 @@ struct Pieces {
     bytes: Vec<u8>,
 }
 
-/// What requests are handled with.
+/// The parts of a node that request handlers need.
 pub(crate) struct Receiver<'a> {
     pub(crate) raft: &'a Raft,
     pub(crate) incoming: &'a Incoming,
@@ -187,7 +187,7 @@ async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer
     Ok(SnapshotAnswer { vote: convert::vote_form(&installed.vote), next: size_bytes })
 }
 
-/// Whether what has come in is what was announced.
+/// Verifies a received snapshot against the announced digest and decodes its header.
 fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, DiskError> {
     if hex(&file_sum(&snapshot)) != id.digest {
         let detail = "its digest differs from the announced one";
@@ -199,7 +199,7 @@ fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, D
 }
 
 impl Receiver<'_> {
-    /// Notes, before anything is kept, that the log here is only a part of the sender's.
+    /// Marks an empty log as partial, before the first entries or snapshot are stored.
     async fn begin_partial(&self) -> Result<(), Refusal> {
         if self.stopper.log.is_initialised() {
             return Ok(());
@@ -210,8 +210,8 @@ impl Receiver<'_> {
         noted.map_err(Refusal::Blocking)?.map_err(Refusal::Disk)
     }
 
-    /// Notes that the log is whole, if it has become so: from here on this holder may vote. Done
-    /// before the leader gets the answer, because it then makes this holder a voter.
+    /// Marks the log as complete if it has caught up, which allows this member to vote. This must
+    /// happen before the reply, because the leader then promotes the member to voter.
     async fn end_partial(&self) -> Result<(), Refusal> {
         let last = self.stopper.log.last_durable().filter(|_| !self.stopper.partial.is_whole());
         let Some(last) = last else { return Ok(()) };
@@ -224,7 +224,7 @@ impl Receiver<'_> {
         Ok(())
     }
 
-    /// Why something that came in is not taken; if this program is not for it, this is its end.
+    /// Converts a decoding error, and stops the store if the cause is an unsupported state level.
     async fn refuse(&self, error: DiskError) -> Refusal {
         let unknown = self.stopper.stop_if_unknown(&error).await;
         match unknown {
@@ -235,7 +235,7 @@ impl Receiver<'_> {
 }
 
 impl Incoming {
-    /// Adds a piece; gives the whole when it was the last.
+    /// Adds a chunk. Returns the complete snapshot after the last one.
     fn add(&self, call: SnapshotCall) -> Result<Option<Bytes>, SnapshotTooLarge> {
         let id = call.snapshot;
         if id.size_bytes > SNAPSHOT_BYTES_MAX || call.data.len() > SNAPSHOT_CHUNK_BYTES {
@@ -247,14 +247,14 @@ impl Incoming {
         let mut slot = self.lock();
         let pieces = match slot.take() {
             Some(begun) if call.offset > 0 && begun.id == id && begun.vote == call.vote => begun,
-            // A new one, the same from its beginning, or the middle of one that is not known.
+            // A new snapshot, a restarted transfer, or the middle of an unknown snapshot.
             Some(_) | None => Pieces { id: id.clone(), vote: call.vote, bytes: Vec::new() },
         };
         let pieces = slot.insert(pieces);
         let n_bytes = pieces.bytes.len() as u64;
         let end = n_bytes + call.data.len() as u64;
         if call.offset != n_bytes || call.data.is_empty() || end > id.size_bytes {
-            // Out of order, or a repetition: the sender goes on where this ends.
+            // Out of order or repeated. The reply tells the sender where to continue.
             if call.offset != n_bytes {
                 pieces.bytes.clear();
             }

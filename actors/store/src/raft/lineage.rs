@@ -1,8 +1,8 @@
-//! The lineage in what holders say to each other.
+//! Recovery generation checks on Raft messages.
 //!
-//! [`Stamped`] stands before the transport: it names this log's lineage in every request, and looks
-//! at that of every reply. [`admit`] does the same with requests that come in. Whoever is of an
-//! older lineage than the other stops: the cluster goes on without it.
+//! [`Stamped`] wraps the transport: it adds this log's generation to every request and checks the
+//! generation of every reply. [`admit`] checks incoming requests. The member with the older
+//! generation stops, because the cluster was recovered without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use crate::config::{RaftTransport, TransportError};
 use crate::disk::lineage_file::LineageFile;
 use crate::forms::{RaftReply, RaftRequest};
 
-/// The transport of a log that has a lineage.
+/// A transport that sends and checks the recovery generation.
 pub(crate) struct Stamped {
     pub(crate) inner: Arc<dyn RaftTransport>,
     pub(crate) lineage: Arc<LineageFile>,
-    /// Gets whoever answered under a newer lineage.
+    /// Set to the node that replied with a newer generation.
     pub(crate) outdated: Arc<watch::Sender<Option<NodeUuid>>>,
 }
 
@@ -46,7 +46,7 @@ impl RaftTransport for Stamped {
     }
 }
 
-/// Stops this holder when another one has said that the cluster goes on without it.
+/// Stops this member once a peer reports that the cluster was recovered without it.
 pub(crate) async fn stop_when_outdated(
     mut outdated: watch::Receiver<Option<NodeUuid>>,
     stopper: Arc<Stopper>,
@@ -60,7 +60,7 @@ pub(crate) async fn stop_when_outdated(
     }
 }
 
-/// Refuses a request of another holder unless it is of this log's lineage.
+/// Refuses a request from another generation, except that an empty log adopts a newer one.
 pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), Refusal> {
     let lineage = &stopper.lineage;
     let ours = lineage.lineage();

@@ -1,4 +1,4 @@
-//! The log as Raft sees it: appended in memory at once, durable when the writer says so.
+//! openraft's log storage. Entries are appended in memory first and made durable by the writer.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,28 +26,28 @@ use crate::disk::log_file::{LogFile, LogWrite, Marks};
 use crate::disk::{Disk, DiskError};
 use crate::forms::{LogIdForm, RecordForm, VoteForm};
 
-/// A flush that takes so long is told to the operator. Every change waits for one; lower would tell
-/// of a busy disk, higher would leave a dying one untold while jobs crawl.
+/// A flush that takes this long is logged as a warning, since every change waits for a flush. A
+/// lower value would warn about a busy disk; a higher one would miss a dying disk.
 const SLOW_FLUSH: Duration = Duration::from_secs(1);
 
-/// What the log, its readers and its writer share.
+/// State shared by the log store, its readers and the writer.
 #[derive(Debug)]
 pub(crate) struct LogShared {
     file: LogFile,
     disk: Arc<dyn Disk>,
     state: Mutex<State>,
-    /// What this program knows.
+    /// The state levels that this binary supports.
     levels: Levels,
     level_file: Arc<LevelFile>,
-    /// The latest time in any entry, in microseconds: no later entry is stamped with less.
+    /// The latest timestamp of any entry, in microseconds. See `next_timestamp`.
     latest_at: AtomicU64,
-    /// Why the failure is none of the disk, if so. Beside the lock, because whoever reads the state
-    /// looks.
+    /// Set if the store stopped for a reason other than a disk failure. It is outside the lock
+    /// because every read of the cluster state checks it.
     halt: OnceLock<Halt>,
     flushes: Flushes,
 }
 
-/// What the disk has taken for the log so far.
+/// Number and total duration of log flushes.
 #[derive(Debug, Default)]
 struct Flushes {
     count: AtomicU64,
@@ -57,12 +57,12 @@ struct Flushes {
 #[derive(Debug)]
 struct State {
     marks: Marks,
-    /// The end of the log: all that is not durable yet, and some of what is.
+    /// The tail of the log: all entries that are not yet durable, and some that are.
     cache: BTreeMap<u64, Cached>,
     cache_bytes: usize,
     /// Entries before this index are durable.
     durable_end: u64,
-    /// A commit that is not noted on disk yet.
+    /// The last committed entry, if it has not been recorded on disk yet.
     committed: Option<LogIdForm>,
     /// Entries up to this one are certainly committed.
     committed_index: u64,
@@ -99,7 +99,7 @@ impl LogShared {
         Self { file, disk, state, levels, level_file, latest_at, halt, flushes }
     }
 
-    /// Why nothing is written any more, if so.
+    /// Why the log no longer accepts writes, if it has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.state().failure.clone()
     }
@@ -109,8 +109,9 @@ impl LogShared {
         self.state().marks.last.is_some()
     }
 
-    /// What was committed stays. Only a holder that has lost a part of its log, as by an old
-    /// backup, has something else in its place: then this node is the one that has it still.
+    /// Halts rather than truncate committed entries. A leader can only conflict with them if it has
+    /// lost part of its log, for example by restoring an old backup. This node then has the only
+    /// correct copy.
     fn check_not_committed(&self, from: u64) -> Result<(), Halt> {
         let committed = self.state().committed_index;
         if committed < from {
@@ -121,12 +122,12 @@ impl LogShared {
         Err(halt)
     }
 
-    /// Whether the leader with this vote has the same entries as this node, as far as they were
-    /// committed. Raft takes that for granted, and compares only what comes after.
+    /// Checks that the leader's entries match the committed entries of this node. Raft assumes that
+    /// they do, and only compares later entries.
     pub(crate) fn check_agrees(&self, vote: VoteForm, sent: &[LogIdForm]) -> Result<(), Halt> {
         let (committed, purged, last) = {
             let state = self.state();
-            // One that was replaced may have anything, and is refused.
+            // A deposed leader may send anything; Raft rejects it.
             if state.marks.vote.is_some_and(|ours| convert::vote(ours) > convert::vote(vote)) {
                 return Ok(());
             }
@@ -134,9 +135,9 @@ impl LogShared {
             (state.committed_index, purged, state.marks.last)
         };
         let known = sent.iter().filter(|id| (purged + 1..=committed).contains(&id.index));
-        // Logs with one entry in common have all before it in common.
+        // If two logs share an entry, they share all earlier ones (Raft's log matching property).
         let Some(theirs) = known.max_by_key(|id| id.index) else { return Ok(()) };
-        // A heartbeat names the last entry, which then need not be read.
+        // A heartbeat refers to the last entry, so there is no need to read it.
         if last == Some(*theirs) {
             return Ok(());
         }
@@ -148,23 +149,23 @@ impl LogShared {
         }
     }
 
-    /// Its last entry, if the disk has it.
+    /// The last entry of the log, if it is durable.
     pub(crate) fn last_durable(&self) -> Option<LogIdForm> {
         let state = self.state();
         state.marks.last.filter(|last| last.index < state.durable_end)
     }
 
-    /// A snapshot that ends with this entry, of this time, is the state now. Later entries that are
-    /// in the log know the time better.
+    /// Takes the latest timestamp from a snapshot that ends at index `last`, unless later entries
+    /// in the log have already provided one.
     pub(crate) fn note_snapshot(&self, last: u64, at: Timestamp) {
         let has_later = self.state().marks.last.is_some_and(|mark| mark.index > last);
         let update = |known| (known == 0 || !has_later).then_some(at.0);
         let _unchanged = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
     }
 
-    /// A time for a new entry: the clock's. Clocks of two leaders differ a little, so it is never
-    /// just before that of an earlier entry. If it is long before, that entry is of a clock that
-    /// was wrong and has been corrected.
+    /// Returns the timestamp for a new entry. Leaders' clocks differ slightly, so a time shortly
+    /// before the previous entry is rounded up. If `now` is much earlier, the previous entry came
+    /// from a wrong clock that has since been corrected, and `now` is used.
     pub(crate) fn stamp(&self, now: Timestamp) -> Timestamp {
         let stamped = |earlier: u64| {
             if earlier > now.0 + CLOCK_SLACK.0 * 1000 { now.0 } else { earlier.max(now.0) }
@@ -195,7 +196,7 @@ impl LogShared {
         self.disk.simulated_sync()
     }
 
-    /// A transaction was made durable, or was not; either way the disk took so long.
+    /// Records the duration of a transaction, whether or not it succeeded.
     pub(super) fn note_flush_time(&self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.flushes.count.fetch_add(1, Ordering::Relaxed);
@@ -205,25 +206,25 @@ impl LogShared {
         }
     }
 
-    /// How many transactions there were, and how long they took together.
+    /// Number and total duration of transactions.
     pub(crate) fn flushes(&self) -> (u64, Duration) {
         let time_us = self.flushes.time_us.load(Ordering::Relaxed);
         (self.flushes.count.load(Ordering::Relaxed), Duration::from_micros(time_us))
     }
 
-    /// The last commit, for a transaction after which the disk has every entry before
-    /// `durable_end`. A majority may have an entry before this disk does; a mark beyond the end of
-    /// the log would keep the store from opening, so it waits for its entry.
+    /// Takes the commit index to record in a transaction that makes all entries before
+    /// `durable_end` durable. A majority may commit an entry before this disk has it. A commit
+    /// index beyond the end of the log would prevent reopening, so it is held back until then.
     pub(super) fn take_committed(&self, durable_end: u64) -> Option<LogIdForm> {
         self.state().committed.take_if(|committed| committed.index < durable_end)
     }
 
-    /// Entries before this one are durable once these writes are.
+    /// The value that `durable_end` will have once `writes` are flushed.
     pub(super) fn durable_end_after(&self, writes: &[LogWrite]) -> u64 {
         self.state().durable_end.max(appended_end(writes))
     }
 
-    /// The first failure is remembered and told to everybody who comes later.
+    /// Records a disk failure. Returns the first failure, which all later callers also get.
     pub(super) fn fail(&self, error: &DiskError) -> String {
         let mut state = self.state();
         if state.failure.is_none() {
@@ -234,8 +235,8 @@ impl LogShared {
         state.failure.clone().unwrap_or_default()
     }
 
-    /// As after a failure of the disk nothing is written, applied or acknowledged any more. The
-    /// first reason counts.
+    /// Stops all writing, applying and acknowledging, as after a disk failure. The first reason
+    /// wins.
     pub(crate) fn halt(&self, halt: Halt) {
         let reason = halt.to_string();
         if self.halt.set(halt).is_ok() {
@@ -249,7 +250,7 @@ impl LogShared {
         self.halt.get()
     }
 
-    /// How the state differs from that of the other holders, if it was found to.
+    /// Describes the divergence from the other members, if one was detected.
     pub(crate) fn divergence(&self) -> Option<&Arc<str>> {
         match self.halt.get() {
             Some(Halt::Diverged(reason)) => Some(reason),
@@ -257,8 +258,8 @@ impl LogShared {
         }
     }
 
-    /// Entries cannot be read: if it is this program that does not know them, it stops, and is
-    /// not started again.
+    /// Halts the store if `error` is due to an unsupported state level, and records that level so
+    /// that this binary cannot reopen the store.
     fn unreadable(&self, error: DiskError) -> DiskError {
         if let Some(unknown) = error.level_error(self.levels) {
             if let Err(error) = self.level_file.reached(unknown.needs()) {
@@ -275,7 +276,7 @@ impl LogShared {
         state.shrink_cache();
     }
 
-    /// Entries of `range`, at most `bytes_max` of them but at least one if there is one.
+    /// Reads the entries of `range` up to `bytes_max` bytes, but at least one if any exists.
     pub(crate) fn entries(
         &self,
         range: std::ops::Range<u64>,
@@ -284,7 +285,7 @@ impl LogShared {
         let mut found = Found { entries: Vec::new(), bytes: 0, bytes_max };
         let mut next = range.start;
         while next < range.end {
-            // The writer may move the border between memory and disk at any time.
+            // The writer may evict entries from the cache at any time.
             let cached_from = {
                 let state = self.state();
                 match state.cache.range(next..range.end).next() {
@@ -334,7 +335,7 @@ struct Found {
 }
 
 impl Found {
-    /// Says whether there is room for more; the entry that did not fit is left out.
+    /// Adds an entry and returns true, or returns false if it does not fit.
     fn add(&mut self, entry: LogEntry, cost_bytes: usize) -> bool {
         if !self.entries.is_empty() && self.bytes.saturating_add(cost_bytes) > self.bytes_max {
             return false;
@@ -353,7 +354,7 @@ impl State {
         self.cache.insert(record.id.index, Cached { entry, cost_bytes });
     }
 
-    /// Forgets the oldest that is durable, as long as there is too much.
+    /// Evicts the oldest durable entries until the cache is within its limit.
     fn shrink_cache(&mut self) {
         while self.cache_bytes > LOG_CACHE_BYTES {
             match self.cache.first_entry() {
@@ -375,7 +376,7 @@ impl State {
     }
 }
 
-/// The log; a clone is the same log.
+/// The log as openraft sees it. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<LogShared>,
@@ -456,8 +457,8 @@ impl RaftLogStorage<Config> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        // It rides on the next transaction: a flush of its own would double the cost of an entry,
-        // and a mark that lags only makes a restart apply later what it applies anyway.
+        // The next transaction records it. A separate flush would double the cost of an entry, and
+        // a stale commit index only means that a restart applies some entries later.
         if let Some(committed) = committed {
             let mut state = self.shared.state();
             state.committed = Some(convert::log_id_form(&committed));
@@ -521,7 +522,7 @@ impl RaftLogStorage<Config> for LogStore {
                 state.durable_end = upto.index + 1;
             }
         }
-        // Nobody waits: what is still there after a crash is purged again.
+        // No need to wait: entries that survive a crash are purged again.
         self.order(LogWrite::Purge { upto }, Done::Nobody).await
     }
 }

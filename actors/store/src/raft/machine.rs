@@ -1,4 +1,4 @@
-//! The state machine as Raft sees it: in memory, published after each batch.
+//! openraft's state machine: the in-memory cluster state, published after each batch.
 
 use std::io;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::level::LevelError;
 /// often, higher lets the log grow although there is enough free space again.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(10);
 
-/// The applied state, for everybody.
+/// The applied state as readers see it.
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) state: watch::Sender<Arc<ClusterState>>,
@@ -47,7 +47,7 @@ impl Published {
     }
 
     fn publish(&self, state: &ClusterState) {
-        // The state first: who is woken by the revision must find it.
+        // Publish the state first, so that a reader woken by the revision finds it.
         self.state.send_replace(Arc::new(state.clone()));
         self.revision.send_if_modified(|revision| {
             let changed = *revision != state.revision;
@@ -57,7 +57,7 @@ impl Published {
     }
 }
 
-/// What the state machine is made of.
+/// The dependencies of the state machine.
 pub(crate) struct MachineParts {
     pub(crate) published: Arc<Published>,
     pub(crate) snapshots: Arc<SnapshotFile>,
@@ -65,12 +65,12 @@ pub(crate) struct MachineParts {
     pub(crate) points: Arc<Points>,
     pub(crate) history: Arc<History>,
     pub(crate) node: Arc<NodeContext>,
-    /// What this program knows.
+    /// The state levels that this binary supports.
     pub(crate) levels: Levels,
     pub(crate) level_file: Arc<LevelFile>,
 }
 
-/// The state machine.
+/// Applies committed entries to the cluster state.
 pub(crate) struct Machine {
     state: ClusterState,
     applied: Option<LogId>,
@@ -81,7 +81,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// A machine in the state of the snapshot that is kept, if there is one.
+    /// Creates the state machine from the stored snapshot, if there is one.
     pub(crate) fn new(kept: Option<SnapshotHead>, parts: MachineParts) -> Result<Self, DiskError> {
         let mut machine = Self {
             state: ClusterState::default(),
@@ -105,8 +105,8 @@ impl Machine {
         Ok(())
     }
 
-    /// A level is on disk before anything is done under it, and one that this program does not
-    /// know is the end of it. Cheap as long as the level stays.
+    /// Persists a new state level before anything uses it, and halts if this binary does not
+    /// support it. Cheap while the level is unchanged.
     async fn note_level(&self) -> io::Result<()> {
         let level = self.state.level;
         let file = self.parts.level_file.clone();
@@ -206,7 +206,7 @@ impl RaftStateMachine<Config> for Machine {
             self.parts.points.applied(entry.log_id.index, n_holders, &self.state);
             answers.extend(responder.map(|responder| (responder, answer)));
         }
-        // Published before anybody is answered: who has an answer reads what it says.
+        // Publish before responding, so that a proposer can read its own write.
         self.parts.published.publish(&self.state);
         for (responder, answer) in answers {
             responder.send(answer);
@@ -218,7 +218,7 @@ impl RaftStateMachine<Config> for Machine {
         self.builder()
     }
 
-    /// A snapshot that does not fit would end the store. The log can wait for it.
+    /// Postpones a snapshot that does not fit, because writing it would stop the store.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         (force || self.has_room_for_snapshot().await).then(|| self.builder())
     }
@@ -234,7 +234,7 @@ impl RaftStateMachine<Config> for Machine {
             .blocking(move || {
                 let head = snapshot_codec::decode(&data, levels)?;
                 level_file.reached(head.state.level)?;
-                // What the snapshot counts and is here must not be lost with the entries.
+                // Flush pending records first, because the snapshot replaces their entries.
                 history.flush()?;
                 snapshots.keep(head.last, &data)?;
                 history.installed(&head.state.history)?;
@@ -265,7 +265,7 @@ impl RaftStateMachine<Config> for Machine {
     }
 }
 
-/// What a snapshot says it is of, as Raft wants it.
+/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn meta_of(head: &SnapshotHead) -> Result<SnapshotMeta, DiskError> {
     Ok(SnapshotMeta {
         last_log_id: Some(convert::log_id(head.last)),
@@ -273,7 +273,7 @@ pub(crate) fn meta_of(head: &SnapshotHead) -> Result<SnapshotMeta, DiskError> {
     })
 }
 
-/// Makes a snapshot of the state as it was when this was made.
+/// Builds a snapshot from the state that it captured when it was created.
 pub(crate) struct Builder {
     state: ClusterState,
     applied: Option<LogId>,
@@ -307,7 +307,7 @@ impl RaftSnapshotBuilder<Config> for Builder {
             .blocking(move || {
                 let last = head.last;
                 let bytes = snapshot_codec::encode(head)?;
-                // The entries that gave these records out are not applied again after a restart.
+                // Once the snapshot is stored, a restart no longer emits these records again.
                 history.flush()?;
                 snapshots.keep(last, &bytes)?;
                 tracing::info!(index = last.index, bytes = bytes.len(), "snapshot created");

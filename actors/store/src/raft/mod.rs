@@ -1,7 +1,7 @@
-//! The Raft library, wholly inside: its types never leave this module.
+//! Integration with openraft. Its types never leave this crate.
 //!
-//! It owns the glue: an async runtime whose randomness is ours, the log and state machine over
-//! [`crate::disk`], the network over [`crate::RaftTransport`]. Called by [`crate::handle`] only.
+//! This module provides an async runtime with a seeded RNG, the log and the state machine on top of
+//! [`crate::disk`], and the network on top of [`crate::RaftTransport`].
 
 pub(crate) mod comparison;
 pub(crate) mod context;

@@ -1,4 +1,4 @@
-//! Requests to the other holders of the log.
+//! openraft's network layer: requests to other Raft members.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::forms::{
 
 type RpcError = RPCError<Config>;
 
-/// Makes one [`Peer`] per purpose and peer.
+/// Creates the [`Peer`] clients that openraft asks for.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) this: NodeUuid,
@@ -48,7 +48,7 @@ impl RaftNetworkFactory<Config> for Network {
     }
 }
 
-/// The way to one other holder of the log.
+/// The RPC client for one other member.
 pub(crate) struct Peer {
     this: NodeUuid,
     target: NodeUuid,
@@ -73,7 +73,7 @@ impl Peer {
                 Err(RPCError::Unreachable(Unreachable::from_string(text)))
             }
             Ok(reply) => match reply.answer {
-                // Asking again at once would be refused again.
+                // Report it as unreachable so that Raft backs off; an immediate retry would fail.
                 RaftAnswer::Refused { reason } => {
                     tracing::debug!(%target, reason, "a holder of the log refused a request");
                     Err(RPCError::Unreachable(Unreachable::from_string(reason)))
@@ -158,7 +158,7 @@ impl Peer {
             if answer.next == end as u64 {
                 offset = end;
             } else {
-                // The receiver lost what it had.
+                // The receiver has lost the earlier chunks.
                 offset = 0;
                 n_restarts += 1;
             }

@@ -1,4 +1,4 @@
-//! Starting and ending one node's Raft, on its own threads or on the caller's.
+//! Starting and stopping a Raft node, on dedicated threads or on the caller's runtime.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -51,19 +51,19 @@ pub(crate) struct Node {
     /// Turns true when the log's writer has ended and the file is closed.
     pub(crate) writer_ended: watch::Receiver<bool>,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
-    /// To the others, under the lineage of this log.
+    /// The transport to the other members, with recovery generation checks.
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) threads: Vec<OwnThread>,
 }
 
-/// A thread that ends when told to, or when this is dropped.
+/// A thread that is stopped and joined on drop.
 pub(crate) struct OwnThread {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl OwnThread {
-    /// Ends it and waits until it has ended, unless it is the calling one.
+    /// Stops the thread and joins it, unless it is the calling thread.
     pub(crate) fn end(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take()
@@ -81,7 +81,7 @@ impl Drop for OwnThread {
     }
 }
 
-/// Starts a node where the configuration wants it.
+/// Starts a node on dedicated threads or on the caller's runtime, as configured.
 ///
 /// The body of an `async fn` is compiled by the crate that polls it. Boxed, openraft is compiled
 /// here, and not again in every crate that opens a store.
@@ -100,7 +100,7 @@ async fn start_apart(config: &StoreConfig, context: Arc<NodeContext>) -> Result<
         context.clone().enter(async move {
             let result = start_here(own, context).await;
             if started.send(result).is_ok() {
-                // Ends when the other side is dropped; nothing is ever sent.
+                // Nothing is ever sent; this returns when the sender is dropped.
                 let _dropped = stopped.await;
             }
         })
@@ -109,14 +109,14 @@ async fn start_apart(config: &StoreConfig, context: Arc<NodeContext>) -> Result<
         let reason = "its thread ended while it started".to_owned();
         Err(OpenError::Raft { dir: config.dir.clone(), reason })
     });
-    // The raft thread goes first: it feeds the log's.
+    // The Raft thread must stop first, because it feeds the log thread.
     result.map(|mut node| {
         node.threads.insert(0, thread);
         node
     })
 }
 
-/// Runs a future on a runtime of its own on a thread of its own.
+/// Runs a future on a new thread with its own runtime.
 fn spawn_runtime<F: Future<Output = ()>>(
     name: &'static str,
     run: impl FnOnce(oneshot::Receiver<()>) -> F + Send + 'static,
@@ -132,7 +132,7 @@ fn spawn_runtime<F: Future<Output = ()>>(
     Ok(OwnThread { stop: Some(stop), thread: Some(thread) })
 }
 
-/// What the disk of a node has, opened and checked.
+/// The opened and verified files of a node.
 pub(crate) struct Files {
     disk: Arc<dyn Disk>,
     level_file: Arc<LevelFile>,
@@ -237,7 +237,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
     Ok(node)
 }
 
-/// Starts the writer of the log: what tells that it has ended, and its thread if it has one.
+/// Starts the log writer. Returns a flag that is set when it exits, and its thread if it has one.
 fn start_writer(
     home: Home,
     context: &Arc<NodeContext>,
@@ -254,13 +254,13 @@ fn start_writer(
             context.spawn(writing);
             Vec::new()
         }
-        // It ends by itself when nobody can order any more, never in the middle of a transaction.
+        // The writer exits when all senders are dropped, never in the middle of a transaction.
         Home::OwnThread => vec![spawn_runtime(LOG_THREAD, move |_stopped| writing)?],
     };
     Ok((writer_ended, threads))
 }
 
-/// Starts what a node asks of the other holders: their states' hashes, and history that it lacks.
+/// Spawns the tasks that compare state hashes with peers and fetch missing history from them.
 fn watch_others(config: &StoreConfig, node: &Node, waiting: mpsc::Receiver<Point>) {
     let comparison = Comparison {
         this: config.node,
@@ -281,7 +281,7 @@ fn watch_others(config: &StoreConfig, node: &Node, waiting: mpsc::Receiver<Point
     node.context.spawn(fetcher.run());
 }
 
-/// A state that was found to be wrong is not served again.
+/// Refuses to open a store whose state has diverged.
 fn check_not_diverged(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
     let dir = dir.to_owned();
     match disk.read(DIVERGED_FILE) {
@@ -303,8 +303,8 @@ fn open_history(disk: &dyn Disk, kept: Option<&SnapshotHead>) -> Result<Arc<Hist
     History::open(files, &counted).map(Arc::new)
 }
 
-/// A log that ends before what this node has acted on is no basis for an election; if nobody else
-/// has a vote, the rest of it is lost.
+/// Handles a log that ends before entries that this node has acted on. Such a log must not decide
+/// an election. If there is no other voter, the missing entries are lost and opening fails.
 fn check_recent(
     config: &StoreConfig,
     marks: &Marks,
@@ -334,7 +334,7 @@ fn check_recent(
     Ok(())
 }
 
-/// A purged log without the snapshot that covers it is not a log: entries are missing.
+/// Checks that the snapshot covers all purged entries.
 fn check_no_gap(purged: Option<u64>, kept: Option<u64>) -> Result<(), DiskError> {
     match (purged, kept) {
         (Some(purged), kept) if kept.is_none_or(|kept| kept < purged) => {
@@ -371,12 +371,12 @@ fn raft_config(config: &StoreConfig) -> Result<openraft::Config, OpenError> {
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_every),
         max_in_snapshot_log_to_keep: config.compaction.keep,
-        // Beyond what is kept a snapshot is the only way.
+        // A follower that lags by more than the retained entries needs a snapshot.
         replication_lag_threshold: config.compaction.snapshot_every + config.compaction.keep,
-        // Until it is certain that the log is whole, or begins here.
+        // Elections are enabled once the log is known to be complete or is bootstrapped here.
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A restarted leader stands for election like everybody: its lease is gone.
+        // A restarted leader has lost its lease and must win a new election.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         ..openraft::Config::default()
@@ -385,8 +385,8 @@ fn raft_config(config: &StoreConfig) -> Result<openraft::Config, OpenError> {
     .map_err(|e| OpenError::Timing { reason: e.to_string() })
 }
 
-/// A node that is the only voter needs nobody's consent: it leads at once, and what it has
-/// acknowledged before is applied again before anybody looks.
+/// If this node is the only voter, elects it immediately and waits until it has replayed the
+/// entries that it acknowledged before the restart.
 async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), OpenError> {
     let in_raft = |error: Fatal<Config>| OpenError::Raft {
         dir: config.dir.clone(),

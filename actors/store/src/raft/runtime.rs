@@ -1,4 +1,4 @@
-//! The async runtime that Raft runs on: tokio's, with the node's own randomness and tasks.
+//! The async runtime for openraft: tokio, with a per-node RNG and per-node task tracking.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -13,7 +13,7 @@ use rand::{Rng, TryRng};
 use super::context::NodeContext;
 use super::watch::OrderedWatch;
 
-/// A point in the time of the tokio runtime, so that a paused clock pauses Raft.
+/// A tokio instant, so that pausing tokio's clock also pauses Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeInstant(tokio::time::Instant);
 
@@ -56,7 +56,7 @@ impl SubAssign<Duration> for NodeInstant {
     }
 }
 
-/// The randomness of the node that the running task belongs to.
+/// The RNG of the node that the running task belongs to.
 pub(crate) struct NodeRng(Arc<NodeContext>);
 
 impl TryRng for NodeRng {
@@ -76,7 +76,7 @@ impl TryRng for NodeRng {
     }
 }
 
-/// The runtime. It is never made as a value outside of the library's own tests.
+/// The runtime type. Only openraft's own tests create a value of it.
 #[derive(Debug)]
 pub(crate) struct NodeRuntime(TokioRuntime);
 

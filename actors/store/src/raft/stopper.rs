@@ -1,9 +1,9 @@
-//! Stopping a replica for good.
+//! Stopping a replica permanently.
 //!
-//! A replica whose state is wrong, or whose program does not know what it was sent, applies, votes,
-//! serves and proposes nothing any more, and leaves a mark on its disk by which the next start is
-//! refused too. Used by the comparison of states and by what comes in from the others; the state
-//! machine halts the log itself and lets Raft end by the error that it returns.
+//! A replica that has diverged or receives an unsupported entry stops applying, voting, serving and
+//! proposing. It writes a marker file that also prevents the next start. The state comparison and
+//! the request handlers use this module. The state machine instead halts the log directly and stops
+//! Raft by returning an error.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ use crate::disk::{DIVERGED_FILE, Disk, DiskError, OUTDATED_FILE};
 use crate::leadership::Leadership;
 use crate::level::LevelError;
 
-/// Why a store has stopped for good although its disk works.
+/// Why a store has stopped permanently although its disk works.
 #[derive(Clone, Debug)]
 pub(crate) enum Halt {
-    /// Its state is not that of the other holders.
+    /// The state has diverged from that of the other members.
     Diverged(Arc<str>),
-    /// Its program does not know the level of the log.
+    /// This binary does not support the state level of the log.
     Level(LevelError),
-    /// The cluster was recovered without it. Its daemon puts the log away at its next start.
+    /// The cluster was recovered without this node. The daemon sets the log aside on restart.
     Outdated { by: NodeUuid },
-    /// The other holders have lost what was committed here. Nothing is noted on its disk: at the
-    /// next start it is found again, unless somebody has done something about it.
+    /// The other members have lost entries that were committed here. No marker file is written,
+    /// because the conflict is detected again after a restart unless it has been resolved.
     Ahead {
-        /// Where their log differs.
+        /// The index at which their log differs.
         entry: u64,
         committed: u64,
     },
@@ -60,7 +60,7 @@ impl std::fmt::Display for Halt {
     }
 }
 
-/// What it takes to stop a replica.
+/// The handles needed to stop a replica.
 pub(crate) struct Stopper {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<LogShared>,
@@ -74,12 +74,12 @@ pub(crate) struct Stopper {
 }
 
 impl Stopper {
-    /// Whether this node knows enough to take part in an election.
+    /// Whether this node has a complete log, which it needs to take part in elections.
     pub(crate) fn may_vote(&self) -> bool {
         self.log.is_initialised() && self.partial.is_whole()
     }
 
-    /// This node takes no part any more.
+    /// Halts the log, records the reason on disk and shuts Raft down.
     pub(crate) async fn stop(&self, halt: Halt) {
         self.log.halt(halt.clone());
         let disk = self.disk.clone();
@@ -109,7 +109,7 @@ impl Stopper {
         self.leadership.send_replace(Leadership::Stopped);
     }
 
-    /// Stops if an error says that this program is not for what it was sent; says whether it does.
+    /// Stops the replica if `error` is due to an unsupported state level, and returns that cause.
     pub(crate) async fn stop_if_unknown(&self, error: &DiskError) -> Option<LevelError> {
         let unknown = error.level_error(self.levels)?;
         self.stop(Halt::Level(unknown.clone())).await;

@@ -1,8 +1,8 @@
-//! Stops Raft's clock whenever it is not needed. It would wake an idle machine fifty times a
-//! second.
+//! Disables openraft's tick timer when it is not needed.
 //!
-//! Its ticks are for heartbeats and elections. A leader has its own timer for heartbeats here, and
-//! a follower needs ticks only when its leader has been silent for the shortest election timeout.
+//! The timer would wake an idle machine fifty times a second. Ticks only drive heartbeats and
+//! elections. A leader sends heartbeats from its own timer in this module, and a follower needs
+//! ticks only once its leader has been silent for the minimum election timeout.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::config::RaftTiming;
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 
-/// Controls the clock until Raft ends.
+/// Spawns a task that switches the tick timer on and off until Raft stops.
 pub(crate) fn tick_when_needed(
     raft: &Raft,
     this: NodeUuid,

@@ -33,8 +33,8 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Config>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Config>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Config, Bytes>;
 
-/// An entry with its encoded form: it is encoded once, where it is proposed, and decoded once per
-/// node. A clone shares both.
+/// An entry together with its encoding, so that it is encoded once by the proposer and decoded once
+/// per node. Clones share both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proposal {
     pub(crate) entry: Arc<Entry>,
@@ -47,12 +47,12 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry answers; nothing for entries that are Raft's own.
+/// The result of applying an entry, or `None` for Raft's internal entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer(pub(crate) Option<Applied>);
 
-// The library asks for these of everything it could store. We store our own forms, so this is the
-// encoded entry and is never called.
+// openraft requires these traits. They are never called, because the store serializes its own
+// types.
 impl Serialize for Proposal {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.encoded.serialize(serializer)

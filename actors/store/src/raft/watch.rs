@@ -1,7 +1,7 @@
-//! A watched value whose watchers are woken in the order they were made.
+//! A watch channel that wakes its receivers in creation order.
 //!
-//! Tokio's wakes them in a random order that no seed reaches; under it two runs with the same seed
-//! differ as soon as two tasks wait for the same change.
+//! tokio's watch channel wakes them in a random order that cannot be seeded. Two runs with the same
+//! seed would then differ as soon as two tasks wait for the same change.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -11,7 +11,7 @@ use std::task::{Poll, Waker};
 use openraft::async_runtime::watch::{RecvError, SendError};
 use openraft::async_runtime::{Watch, WatchReceiver, WatchSender};
 
-/// The kind of watch that Raft uses.
+/// The watch channel implementation for openraft.
 #[derive(Debug)]
 pub(crate) struct OrderedWatch;
 
@@ -56,7 +56,7 @@ fn wake(waiting: BTreeMap<u64, Waker>) {
     }
 }
 
-/// The value as it is now; nobody can change it meanwhile.
+/// A read guard for the current value.
 #[derive(Debug)]
 pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
@@ -147,7 +147,7 @@ impl<T: Send + Sync> WatchSender<OrderedWatch, T> for Sender<T> {
             return false;
         }
         let waiting = {
-            // Counted before the value can be read: who sees the value sees the version.
+            // Bump the version before unlocking, so that a reader of the new value sees it too.
             let mut watchers = self.0.watchers();
             watchers.version += 1;
             std::mem::take(&mut watchers.waiting)

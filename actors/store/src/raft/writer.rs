@@ -1,8 +1,8 @@
-//! The log's writer: one task that makes everything durable, in order, in groups.
+//! The log writer: a single task that makes writes durable in order, with group commit.
 //!
-//! While one transaction is being flushed, what comes in waits in the queue; the next transaction
-//! takes all of it. So a thousand proposals at once cost some flushes, not a thousand. The first
-//! failure is final: nothing is written after it, because nobody knows what the disk has.
+//! Writes that arrive during a flush wait in the queue and share the next transaction, so a
+//! thousand concurrent proposals need only a few flushes. The first failure is final: nothing is
+//! written after it, because the content of the disk is then unknown.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use crate::config::{GROUP_BYTES_MAX, WRITER_QUEUE_MAX};
 use crate::disk::DiskError;
 use crate::disk::log_file::LogWrite;
 
-/// Who is told that a change is durable.
+/// Whom to notify once a write is durable.
 pub(super) enum Done {
-    /// Raft, later.
+    /// openraft's flush callback.
     Raft(IOFlushed<Config>),
-    /// Somebody who waits.
+    /// A task that is waiting for the write.
     Caller(oneshot::Sender<std::io::Result<()>>),
-    /// Nobody: it is only to be done in order.
+    /// No notification; the write only has to happen in order.
     Nobody,
 }
 
@@ -31,7 +31,7 @@ impl Done {
     fn tell(self, result: std::io::Result<()>) {
         match self {
             Self::Raft(flushed) => flushed.io_completed(result),
-            // Who went away does not want to know.
+            // The caller may have stopped waiting.
             Self::Caller(waiting) => drop(waiting.send(result)),
             Self::Nobody => {}
         }
@@ -43,14 +43,14 @@ pub(super) struct WriteOrder {
     pub(super) done: Done,
 }
 
-/// Where orders are queued.
+/// The sending side of the writer's queue.
 pub(super) type Orders = mpsc::Sender<WriteOrder>;
 
 pub(super) fn queue() -> (Orders, mpsc::Receiver<WriteOrder>) {
     mpsc::channel(WRITER_QUEUE_MAX)
 }
 
-/// Writes until nobody can order any more; then the last known commit, for a quick start.
+/// Writes until all senders are dropped. Then records the commit index to speed up the next start.
 pub(super) async fn run(shared: Arc<LogShared>, mut orders: mpsc::Receiver<WriteOrder>) {
     while let Some(first) = orders.recv().await {
         let group = collect(first, &mut orders);
@@ -99,7 +99,7 @@ async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteOrder>) {
                 done.tell(Ok(()));
             }
         }
-        // The store was ended in the middle; that is no failure of the disk.
+        // The store was aborted, which is not a disk failure.
         Err(DiskError::Closed) => {
             for done in done {
                 done.tell(Err(DiskError::Closed.into()));

@@ -13,7 +13,7 @@ use gantry_store::{Compaction, DiskKind, Leadership, OpenError, Store, StoreConf
 use crate::fixtures::{SOON, bootstrapped, clock, node, simulated};
 use crate::network::Network;
 
-/// How often a condition is looked at, in virtual time.
+/// Interval for polling a condition, in virtual time.
 const LOOK: Duration = Duration::from_millis(1);
 
 pub(crate) struct TestCluster {
@@ -22,7 +22,7 @@ pub(crate) struct TestCluster {
     pub(crate) disks: BTreeMap<NodeUuid, FaultyDisk>,
     pub(crate) compaction: Compaction,
     pub(crate) seed: u64,
-    /// What programs know that are of another version than this one.
+    /// Supported state levels of the nodes that simulate another release.
     pub(crate) levels: BTreeMap<NodeUuid, Levels>,
     clock: gantry_store::Clock,
 }
@@ -32,12 +32,12 @@ impl TestCluster {
         self.disks.keys().copied().collect()
     }
 
-    /// `n` voters; the first leads.
+    /// Starts a cluster of `n` voters with the first node as leader.
     pub(crate) async fn of(n: u128, seed: u64, compaction: Compaction) -> (Self, ReignId) {
         Self::with_levels(n, seed, compaction, BTreeMap::new()).await
     }
 
-    /// The same, some of them with programs of another version.
+    /// Like [`TestCluster::of`], but the nodes in `levels` simulate another release.
     pub(crate) async fn with_levels(
         n: u128,
         seed: u64,
@@ -85,7 +85,7 @@ impl TestCluster {
         self.stores.insert(this, store);
     }
 
-    /// As `start`, on a new disk: nothing is left of what it was.
+    /// Like `start`, but on a new, empty disk.
     pub(crate) async fn start_anew(&mut self, this: NodeUuid) {
         self.disks.insert(this, FaultyDisk::in_memory());
         self.start(this).await;
@@ -95,7 +95,7 @@ impl TestCluster {
         Store::open(self.config(this)).await
     }
 
-    /// The machine loses its power.
+    /// Simulates a power loss on the node.
     pub(crate) fn kill(&mut self, this: NodeUuid) {
         self.network.detach(this);
         self.disks[&this].lose_power(None).expect("the medium works");
@@ -104,7 +104,7 @@ impl TestCluster {
         }
     }
 
-    /// The leader that is not one of these, as soon as there is one.
+    /// Waits for a leader that is not in `excluded`.
     pub(crate) async fn leader_but(&self, but: &[NodeUuid]) -> Store {
         let found = async {
             loop {
@@ -119,7 +119,7 @@ impl TestCluster {
         tokio::time::timeout(SOON, found).await.expect("a leader is elected")
     }
 
-    /// All that live reach `revision`, and then have the same state.
+    /// Waits until all running stores reach `revision`, and checks that their states are equal.
     pub(crate) async fn agree_at(&self, revision: Revision) {
         let mut states = Vec::new();
         for store in self.stores.values() {

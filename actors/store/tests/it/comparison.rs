@@ -1,4 +1,4 @@
-//! Holders of the log compare their states at every snapshot.
+//! Tests for divergence detection by comparing state hashes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn stopped(store: &Store) {
     tokio::time::timeout(SOON, stops).await.expect("it is found in time").expect("told");
 }
 
-/// The multiples of the interval up to the present state at which this store has hashed its state.
+/// The indexes at which `store` has hashed its state so far.
 async fn hashed_at(store: &Store) -> Vec<u64> {
     let to = store.node();
     let points = (1..).map(|n| n * OFTEN.snapshot_every);
@@ -121,14 +121,14 @@ async fn a_follower_whose_state_was_tampered_with_stops_and_the_others_go_on() {
     assert_eq!(store.snapshot().revision, at, "it still applies");
     drop(store);
 
-    // Not even a restart makes it take part again.
+    // The node stays stopped even after a restart.
     cluster.kill(bad);
     let error = cluster.open(bad).await.expect_err("its state is wrong");
     assert!(chain(&error).contains("add the node again"), "{}", chain(&error));
     restored(&mut cluster, &leader, reign, bad).await;
 }
 
-/// The way out that the error names.
+/// Adds the diverged node again with an empty log, as the error message advises.
 async fn restored(cluster: &mut TestCluster, leader: &Store, reign: ReignId, bad: NodeUuid) {
     let all: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
     let rest: BTreeSet<NodeUuid> = all.iter().copied().filter(|id| *id != bad).collect();
@@ -155,7 +155,7 @@ async fn a_leader_whose_state_was_tampered_with_is_the_one_that_stops() {
     let leader = cluster.stores[&bad].clone();
     let reign = leader.take_over(SOON).await.expect("takes over");
     for request in 10..60 {
-        // It stops in the middle of it.
+        // The leader stops partway through.
         if submit_one(&leader, reign, request).await.is_err() {
             break;
         }

@@ -1,4 +1,4 @@
-//! The same seed gives the same run.
+//! Checks that the same seed produces the same run.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use gantry_store::Compaction;
 use crate::cluster::TestCluster;
 use crate::fixtures::{SOON, submit_one};
 
-/// A run with a crash, an election and a catch-up; everything that passed on the network.
+/// Runs a crash, an election and a catch-up, and returns the network trace.
 fn run(seed: u64) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

@@ -1,4 +1,4 @@
-//! What every test needs: a cluster to begin with, commands, a clock that stands in virtual time.
+//! Shared test fixtures: an initial cluster, commands, and a clock that follows virtual time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(crate) fn init(this: NodeUuid) -> InitCluster {
     }
 }
 
-/// One job under one request id.
+/// A command that submits one job under the request ID `request`.
 pub(crate) fn submit(reign: ReignId, request: u128) -> Command {
     let delay = TestDelay { duration: Millis(1).into(), ..TestDelay::default() };
     Command::Submit {
@@ -67,7 +67,7 @@ pub(crate) fn submit(reign: ReignId, request: u128) -> Command {
     }
 }
 
-/// Submits one job; the id it got.
+/// Submits one job and returns its ID.
 pub(crate) async fn submit_one(
     store: &Store,
     reign: ReignId,
@@ -80,13 +80,13 @@ pub(crate) async fn submit_one(
     }
 }
 
-/// Time that passes with the runtime's.
+/// A clock that follows tokio's time.
 pub(crate) fn clock() -> Clock {
     let start = tokio::time::Instant::now();
     Arc::new(move || Timestamp(1_700_000_000_000_000 + start.elapsed().as_micros() as u64))
 }
 
-/// For a node that has no peers.
+/// The transport of a node without peers.
 pub(crate) struct Alone;
 
 impl RaftTransport for Alone {
@@ -126,7 +126,7 @@ pub(crate) fn simulated(disk: &FaultyDisk) -> StoreConfig {
     }
 }
 
-/// A new cluster of one.
+/// Bootstraps a single-node cluster and starts a master term.
 pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, ReignId) {
     let this = config.node;
     let store = Store::open(config).await.expect("opens");
@@ -135,7 +135,7 @@ pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, ReignId) {
     (store, reign)
 }
 
-/// All causes of an error on one line.
+/// Formats an error and all its causes on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(source) => format!("{error}: {}", chain(source)),

@@ -1,4 +1,4 @@
-//! Jobs that have left the state: durable, replicated, fetched.
+//! Tests for the durability, replication and fetching of archived jobs.
 
 use gantry_engine::state::{Applied, Command};
 use gantry_model::ids::{JobId, ReignId};
@@ -11,7 +11,7 @@ use crate::fixtures::{SOON, bootstrapped, chain, node, simulated, submit_one};
 
 const OFTEN: Compaction = Compaction { snapshot_every: 40, keep: 5 };
 
-/// Submits a job, ends it and archives it, as far as the store does it.
+/// Submits, cancels and archives a job. Returns `None` if a proposal fails.
 async fn archive_one(store: &Store, reign: ReignId, request: u128) -> Option<JobId> {
     let job = submit_one(store, reign, request).await.ok()?;
     store.propose(Command::Cancel { reign, job }, SOON).await.ok()?;
@@ -81,7 +81,7 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
         for job in &jobs {
             assert!(found(&store, *job).await, "append {n_before} {torn_by:?}: job {job}");
         }
-        // Doubled records would have other positions than the state counts.
+        // Duplicate records would make the total differ from the count in the state.
         let all = store.archived_jobs(1_000).await.expect("reads").jobs;
         assert_eq!(all.len() as u64, store.snapshot().history.count);
         assert!(all.windows(2).all(|pair| pair[0].id > pair[1].id), "twice, or out of order");
@@ -112,7 +112,7 @@ async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
     for job in &jobs {
         assert!(found(&store, *job).await, "job {job}");
     }
-    // It is its own from now on: it answers alone, after a restart.
+    // The history is now stored locally: the node answers after a restart without its peers.
     drop(store);
     cluster.kill(away);
     cluster.network.isolate(away, &cluster.ids());
@@ -138,7 +138,7 @@ async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
     let (name, len) = oldest.expect("a segment");
     disk.flip_bit_of(&name, len / 2, 3).expect("the medium works");
 
-    // The other cannot be asked yet: it is said to be fetched, and nothing else is hidden.
+    // While the peer cannot be asked, the job is reported as being fetched. Other segments work.
     cluster.network.lose_history(true);
     let first = leader.archived_job(jobs[0]).await.expect("not hopeless yet");
     assert_eq!(first, Archived::BeingFetched);
@@ -161,12 +161,12 @@ async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
         }
     };
     tokio::time::timeout(SOON * 2, fetched).await.expect("fetched in time");
-    // It is its own again: it answers alone, after a restart.
+    // The segment is stored locally again: the node answers after a restart without its peer.
     drop(leader);
     cluster.kill(this);
     cluster.network.isolate(this, &cluster.ids());
     cluster.start(this).await;
-    // What was committed last it applies only when it hears of the other.
+    // The node applies the latest entries only after it hears from its peer, so skip those.
     for job in &jobs[..200] {
         assert!(found(&cluster.stores[&this], *job).await, "job {job} after a restart");
     }

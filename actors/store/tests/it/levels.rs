@@ -1,6 +1,6 @@
-//! Holders of the log with programs that know different state levels.
+//! Tests for Raft members that support different state levels.
 //!
-//! A newer program is this one with one level more.
+//! A newer release is simulated by supporting one additional level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -21,12 +21,12 @@ const OFTEN: Compaction = Compaction { snapshot_every: 20, keep: 5 };
 const NEXT: u32 = STATE_LEVEL + 1;
 const NEW: Levels = Levels { lowest: STATE_LEVEL, newest: NEXT };
 
-/// These know one level more than this program.
+/// Makes `nodes` support one more level than this binary.
 fn newer<const N: usize>(nodes: [u128; N]) -> BTreeMap<NodeUuid, Levels> {
     nodes.map(|number| (node(number), NEW)).into()
 }
 
-/// Three, of which the third is old.
+/// Starts three nodes, of which the third runs the older release.
 async fn mixed(seed: u64) -> (TestCluster, ReignId, Store) {
     let (cluster, reign) = TestCluster::with_levels(3, seed, OFTEN, newer([1, 2])).await;
     let leader = cluster.leader_but(&[node(3)]).await;
@@ -48,7 +48,7 @@ fn too_new() -> LevelError {
     LevelError::TooNew { found: NEXT, known: STATE_LEVEL }
 }
 
-/// It refuses to open, and why.
+/// Checks that the node's store refuses to open, and returns the level error.
 async fn refused_at_open(cluster: &TestCluster, at: NodeUuid) -> LevelError {
     let error = cluster.open(at).await.expect_err("it does not know this level");
     let OpenError::Level { source, .. } = &error else { panic!("{}", chain(&error)) };
@@ -98,7 +98,7 @@ async fn a_snapshot_of_a_later_level_is_not_taken() {
     for request in 0..60 {
         submit_one(&leader, reign, request).await.expect("committed");
     }
-    // What it lacks is not in the log any more.
+    // The entries that the node lacks have been purged from the log.
     cluster.start(node(3)).await;
     let old = cluster.stores[&node(3)].clone();
     stopped(&old).await;
@@ -140,7 +140,7 @@ async fn an_entry_of_a_later_level_is_as_good_as_unknown() {
     let command = Command::ChangePriority { reign, job: JobId(1), priority: 1 };
     store.propose(command, SOON).await.expect("committed, and refused: there is no such job");
     store.shutdown().await.expect("ends");
-    // A program that knows no level yet finds it in its log, where no mark says the level.
+    // Reset the level file, so that only the entry itself reveals the unsupported level.
     disk.replace("level", b"0").expect("written");
     let config = StoreConfig { levels: Levels { lowest: 0, newest: 0 }, ..simulated(&disk) };
     let error = Store::open(config).await.expect_err("it does not know the entry");
@@ -191,7 +191,7 @@ async fn every_holder_says_what_it_knows_and_one_that_is_off_says_nothing() {
     let off = if leader.node() == node(2) { node(1) } else { node(2) };
     cluster.kill(off);
     assert_eq!(leader.survey_levels().await[&off], None);
-    // One that comes back with an older program is seen anew.
+    // Results are not cached: a member that returns with an older binary reports its new levels.
     cluster.levels.remove(&off);
     cluster.start(off).await;
     assert_eq!(leader.survey_levels().await[&off], Some(STATE_LEVELS));

@@ -1,4 +1,4 @@
-//! A network in virtual time: seeded delays, cuts, a trace of everything that passed.
+//! A simulated network in virtual time, with seeded delays, partitions and a message trace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use tokio::time::Instant;
 
-/// A network; a clone is the same one.
+/// A simulated network. Clones share the same network.
 #[derive(Clone)]
 pub(crate) struct Network(Arc<Mutex<World>>);
 
@@ -28,11 +28,11 @@ struct World {
     trace: Vec<String>,
     n_chunks: u64,
     loses_history: bool,
-    /// Whose entries are changed on the way: the index, once it is chosen.
+    /// Nodes that receive one altered entry, with its index once it has been chosen.
     tampered: BTreeMap<NodeUuid, Option<u64>>,
-    /// Whose entries are replaced by what no program of today knows.
+    /// Nodes whose entries are replaced by an unknown command.
     from_the_future: BTreeSet<NodeUuid>,
-    /// Who is cut off from everybody as soon as it has so many entries of one message.
+    /// Nodes that are cut off from the sender after they accept this many entries of one message.
     cut_after: BTreeMap<NodeUuid, usize>,
 }
 
@@ -64,7 +64,7 @@ impl Network {
         self.world().stores.remove(&node);
     }
 
-    /// Nothing passes between `node` and anybody else, in either direction.
+    /// Drops all messages between `node` and `others`, in both directions.
     pub(crate) fn isolate(&self, node: NodeUuid, others: &[NodeUuid]) {
         let mut world = self.world();
         for other in others.iter().filter(|other| **other != node) {
@@ -77,39 +77,39 @@ impl Network {
         self.world().cut.clear();
     }
 
-    /// The next entry reaches `node` with another time, as a bad memory would change it.
+    /// Alters the timestamp of the next entry sent to `node`, as faulty memory might.
     pub(crate) fn tamper(&self, node: NodeUuid) {
         self.world().tampered.insert(node, None);
     }
 
-    /// Entries reach `node` with a command that no program of today has a word for.
+    /// Replaces the entries sent to `node` with a command that no current release knows.
     pub(crate) fn speak_future(&self, node: NodeUuid) {
         self.world().from_the_future.insert(node);
     }
 
-    /// Entries reach `node` as they are again.
+    /// Stops altering the entries sent to `node`.
     pub(crate) fn leave_alone(&self, node: NodeUuid) {
         self.world().tampered.remove(&node);
         self.world().from_the_future.remove(&node);
     }
 
-    /// The first `n` entries that are sent to `node` reach it, and nothing else until the network
-    /// is healed.
+    /// Delivers the first `n` entries sent to `node`, then cuts the link until the network is
+    /// healed.
     pub(crate) fn cut_after(&self, node: NodeUuid, n: usize) {
         self.world().cut_after.insert(node, n);
     }
 
-    /// Whether questions for history are lost on the way.
+    /// Sets whether history requests are dropped.
     pub(crate) fn lose_history(&self, lose: bool) {
         self.world().loses_history = lose;
     }
 
-    /// Everything that passed, with its virtual time.
+    /// All requests and replies so far, with their virtual time.
     pub(crate) fn trace(&self) -> Vec<String> {
         self.world().trace.clone()
     }
 
-    /// How many pieces of snapshots arrived.
+    /// Number of snapshot chunks delivered.
     pub(crate) fn n_chunks(&self) -> u64 {
         self.world().n_chunks
     }
@@ -126,7 +126,7 @@ impl Network {
         world.trace.push(format!("{at} {from}->{to} {what}"));
     }
 
-    /// The way of one message; `None` when it is lost on it.
+    /// Waits for the network delay. Returns `None` if the message is dropped.
     async fn travel(&self, from: NodeUuid, to: NodeUuid) -> Option<()> {
         let delay = Duration::from_micros(self.world().rng.random_range(200..3_000));
         tokio::time::sleep(delay).await;
@@ -173,7 +173,7 @@ impl Network {
     }
 }
 
-/// Changes one entry, and always the same one.
+/// Alters one entry, and the same one again whenever it is resent.
 fn change_one(records: &mut [RecordForm], chosen: &mut Option<u64>) {
     for record in records {
         if let PayloadForm::Entry(encoded) = &mut record.payload
@@ -186,7 +186,7 @@ fn change_one(records: &mut [RecordForm], chosen: &mut Option<u64>) {
     }
 }
 
-/// As a later program may write it.
+/// Replaces the entry with one that a future release might write.
 fn speak_future(record: &mut RecordForm) {
     #[derive(Serialize)]
     struct LaterEntry {
@@ -229,7 +229,7 @@ impl RaftTransport for Transport {
         Box::pin(async move {
             match tokio::time::timeout(timeout, carrying).await {
                 Ok(Some(reply)) => Ok(decode(&reply).expect("what was encoded")),
-                // A lost packet says nothing; the sender notices after its time.
+                // The sender notices a lost message only through its timeout.
                 Ok(None) | Err(_) => {
                     tokio::time::sleep(timeout).await;
                     Err(TransportError::Timeout)

@@ -1,4 +1,4 @@
-//! One voter on a real directory.
+//! Tests for a single voter on a real directory.
 
 use std::time::Duration;
 
@@ -221,7 +221,7 @@ async fn times_in_the_log_never_go_back() {
     assert!(jobs[&second].received >= jobs[&first].received);
 }
 
-/// The snapshot that it begins with is older than the entries after it.
+/// The restart loads a snapshot whose timestamp is older than the entries after it.
 #[tokio::test]
 async fn a_restart_does_not_take_the_time_of_the_log_back() {
     use std::sync::Arc;
@@ -241,7 +241,7 @@ async fn a_restart_does_not_take_the_time_of_the_log_back() {
     let last = submit_one(&store, reign, 25).await.expect("committed");
     store.shutdown().await.expect("ends");
 
-    // As the clock of another machine may be.
+    // Another machine's clock may be slightly behind.
     now.store(2 * HOUR_US - 1_000, Ordering::Relaxed);
     let store = Store::open(config).await.expect("opens again");
     let reign = store.take_over(SOON).await.expect("takes over");
@@ -291,7 +291,7 @@ async fn waiting_for_a_revision_that_does_not_come_says_how_far_it_got() {
     );
 }
 
-/// The clock is the test's: it stands still while there is anything else to do.
+/// Uses tokio's paused clock, which advances only when all tasks are idle.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_alone_lets_an_idle_machine_sleep() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,4 +1,4 @@
-//! Disks that fill up, fail, lie and lose their power, in virtual time.
+//! Tests with full disks, failing disks and power loss, in virtual time.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use gantry_store::{Compaction, Leadership, ProposeError, Store, StoreConfig};
 
 use crate::fixtures::{SOON, bootstrapped, chain, on_real_disk, simulated, submit, submit_one};
 
-/// Crashes as a machine does: the power goes first, then the process.
+/// Simulates a machine crash: the disk loses power before the process stops.
 async fn crash(store: Store, disk: &FaultyDisk, torn_by: Option<u64>) {
     disk.lose_power(torn_by).expect("the medium works");
     store.abort();
@@ -41,7 +41,7 @@ async fn writes_torn_by_a_loss_of_power_take_nothing_that_was_acknowledged() {
             submit_one(&store, reign, request).await.expect("committed");
         }
         let before = store.snapshot();
-        // Something is under way, in pages that are written and not flushed.
+        // Leave a proposal in flight, in pages that are written but not flushed.
         disk.fail_syncs(true);
         let under_way = store.propose(submit(reign, 1_000), Duration::from_millis(50)).await;
         assert!(!under_way.expect_err("cannot be durable").had_no_effect());
@@ -72,7 +72,7 @@ async fn a_second_loss_of_power_during_the_repair_takes_nothing_either() {
         under_way.expect_err("cannot be durable");
         crash(store, &disk, Some(seed)).await;
 
-        // The repair writes, and cannot flush.
+        // The repair can write but not flush.
         Store::open(simulated(&disk)).await.expect_err("the disk still fails");
         disk.lose_power(Some(seed + 1)).expect("the medium works");
         disk.fail_syncs(false);
@@ -100,7 +100,7 @@ async fn a_full_disk_stops_the_store_with_its_reason_and_a_restart_with_room_goe
     assert!(acknowledged > 0);
     let ProposeError::Storage { reason } = &error else { panic!("{error:?}") };
     assert!(reason.contains("no storage space"), "{reason}");
-    // Everybody who comes later is told the same, at once.
+    // Later proposals fail immediately with the same error.
     let again = store.propose(submit(reign, 5_000), SOON).await.expect_err("stopped");
     assert!(matches!(again, ProposeError::Storage { .. }), "{again:?}");
     let mut leadership = store.leadership();
@@ -173,7 +173,7 @@ async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
     for proposal in proposals {
         proposal.await.expect("ends").expect("committed");
     }
-    // Two flushes per transaction; the first goes alone, the second takes what has come.
+    // Each transaction needs two flushes. The first has one proposal, the next all queued ones.
     let n_syncs = disk.n_syncs() - before;
     assert!(n_syncs <= 20, "{n_syncs} flushes for 1,000 proposals");
 }

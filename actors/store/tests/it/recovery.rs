@@ -1,4 +1,4 @@
-//! One holder goes on with what it has, and the others are not the cluster any more.
+//! Tests for recovering a cluster from a single surviving member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use gantry_store::{Compaction, DiskKind, KeptLog, Leadership, copy_history};
 use crate::cluster::TestCluster;
 use crate::fixtures::{SOON, node, submit_one};
 
-/// A survivor goes on alone, on a new log.
+/// Restarts `survivor` as the only member of a new log.
 async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> KeptLog {
     let old = cluster.config(survivor);
     let kept = KeptLog::read(&old).expect("its log can be read");
@@ -38,13 +38,13 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
         let alone = cluster.leader_but(&[]).await;
         let new_reign = alone.take_over(SOON).await.expect("takes over");
         assert!(new_reign.0 > reign.0 + u64::from(u32::MAX), "nodes would refuse it: {new_reign}");
-        // What was acknowledged is there, and no number is given twice.
+        // Acknowledged jobs are still there, and no job ID is reused.
         let again = submit_one(&alone, new_reign, 24).await.expect("answered");
         assert_eq!(again.0, 25);
         let next = submit_one(&alone, new_reign, 100).await.expect("committed");
         assert!(next.0 >= 26 + NUMBERS_SKIPPED);
 
-        // Two of three: as they see it, a majority.
+        // Two of the three old voters would be a majority of the old membership.
         for old in [node(2), node(3)] {
             cluster.start(old).await;
         }
@@ -58,7 +58,7 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
         }
         submit_one(&alone, new_reign, 101).await.expect("the new one goes on");
 
-        // With an empty log they are as good as new ones.
+        // With empty logs they can join like new nodes.
         for old in [node(2), node(3)] {
             cluster.kill(old);
             cluster.start_anew(old).await;
@@ -69,7 +69,7 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
         cluster.agree_at(alone.snapshot().revision).await;
         cluster.kill(node(1));
         cluster.leader_but(&[node(1)]).await;
-        // And the survivor itself is one of them after a restart.
+        // After a restart, the survivor is an ordinary member.
         cluster.start(node(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(cluster.stores[&node(1)].failure(), None);
@@ -99,7 +99,7 @@ async fn a_saved_state_is_read_again_and_a_damaged_one_named() {
             error => assert!(matches!(error, DiskError::Corrupt { .. }) && !is_unknown, "{error}"),
         }
     }
-    // It is made into a log only where its node is known.
+    // A log can only be created for a node that is in the saved cluster.
     let empty = DiskKind::Backend(Arc::new(FaultyDisk::in_memory()));
     let stranger =
         gantry_store::StoreConfig { node: node(9), disk: empty, ..cluster.config(node(1)) };

@@ -1,4 +1,4 @@
-//! Three voters on a simulated network.
+//! Tests for three voters on a simulated network.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ async fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() 
     }
 }
 
-/// As if its log was an older copy.
+/// Simulates a voter whose log is an older copy.
 #[tokio::test(start_paused = true)]
 async fn a_voter_elects_nobody_who_lacks_what_it_has_acted_on() {
     let (mut cluster, reign) = TestCluster::of(3, 6, Compaction::default()).await;
@@ -63,7 +63,7 @@ async fn a_voter_elects_nobody_who_lacks_what_it_has_acted_on() {
     assert_eq!(cluster.leader_but(&[]).await.node(), leader);
 }
 
-/// Two of three were restored from old backups. The third has acknowledged what they lack.
+/// Two of three members are restored from old backups. The third has entries that they lack.
 #[tokio::test(start_paused = true)]
 async fn what_was_committed_is_not_replaced_by_holders_that_have_lost_it() {
     let (mut cluster, reign) = TestCluster::of(3, 8, Compaction::default()).await;
@@ -103,7 +103,7 @@ async fn a_leader_cut_off_acknowledges_and_reads_nothing_and_follows_when_healed
 
     let error = old.propose(submit(reign, 2), Duration::from_secs(3)).await.expect_err("no quorum");
     assert!(matches!(error, ProposeError::Timeout { .. }), "{error:?}");
-    // Its lease is over by now: it does not even take a proposal.
+    // The lease has expired by now, so the old leader does not even accept a proposal.
     let error = old.propose(submit(reign, 3), Duration::from_secs(1)).await.expect_err("no lease");
     assert_eq!(error, ProposeError::NotLeader { leader: None });
     old.read_index(Duration::from_secs(1)).await.expect_err("a read would be stale");
@@ -117,7 +117,7 @@ async fn a_leader_cut_off_acknowledges_and_reads_nothing_and_follows_when_healed
     leadership.wait_for(|now| *now == follows).await.expect("follows");
     let last = submit_one(&new, reign, 5).await.expect("committed");
     cluster.agree_at(new.snapshot().revision).await;
-    // Neither of the refused ones came through.
+    // Neither failed proposal was committed.
     let state = new.read_index(SOON).await.expect("the leader reads");
     assert_eq!(state.last_job, last);
     assert_eq!(last, JobId(3));
@@ -150,7 +150,7 @@ async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
     cluster.agree_at(leader.snapshot().revision).await;
     assert!(cluster.network.n_chunks() > 0, "it came by entries");
 
-    // And goes on by entries, and survives a restart of its own.
+    // The follower then continues with entries and survives a restart.
     submit_one(&leader, reign, 1_000).await.expect("committed");
     cluster.agree_at(leader.snapshot().revision).await;
     cluster.kill(away);
@@ -200,14 +200,14 @@ async fn who_does_not_answer_is_not_handed_leadership() {
     let leader = cluster.leader_but(&[]).await;
     let other = cluster.stores.keys().copied().find(|id| *id != leader.node()).expect("of three");
     leader.check_fit_to_lead(other).expect("it answers");
-    // Only just: it has answered the last heartbeat.
+    // The member has answered the last heartbeat, so it still looks alive.
     cluster.network.isolate(other, &cluster.ids());
     let error = leader.transfer_leadership(other, SOON).await.expect_err("it is away");
     let text = format!("node {other} cannot lead: it does not answer");
     assert_eq!(error.to_string(), text);
     let error = leader.transfer_leadership(node(7), SOON).await.expect_err("nobody");
     assert!(matches!(error, StoreError::NotFit { .. }), "{error}");
-    // It goes on leading.
+    // The leader is unchanged.
     submit_one(&leader, reign, 1).await.expect("committed");
 }
 
@@ -277,7 +277,7 @@ async fn a_founder_that_gets_its_log_anew_leads_nobody_with_the_beginning_of_it(
     cluster.kill(founder);
     cluster.start_anew(founder).await;
 
-    // It gets the first entries, and then hears of nobody.
+    // The founder receives the first entries and is then cut off.
     cluster.network.cut_after(founder, 3);
     leader.add_learner(founder, SOON).await.expect_err("it is cut off");
     assert!(cluster.stores[&founder].is_initialised());
@@ -292,7 +292,7 @@ async fn a_founder_that_gets_its_log_anew_leads_nobody_with_the_beginning_of_it(
     }
     leader.change_voters([founder, other].into(), SOON).await.expect_err("it has a part only");
 
-    // It votes when it has all: after the death of the other both must.
+    // With the complete log the founder votes: the election after the restart needs both nodes.
     cluster.network.heal();
     leader.add_learner(founder, SOON).await.expect("catches up");
     leader.change_voters([founder, other].into(), SOON).await.expect("it votes");

@@ -1,4 +1,4 @@
-//! Snapshots of levels that a reader knows, and of those that it does not.
+//! Tests for decoding snapshots of supported and unsupported state levels.
 
 use gantry_engine::state::{STATE_LEVEL, STATE_LEVELS};
 use gantry_model::config::{Cluster, DiskTemplate};
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::*;
 use crate::forms::{LogIdForm, MembershipAt};
 
-/// A snapshot of a cluster at a level that has these templates and nothing else.
+/// Encodes a snapshot of an empty cluster with the given state level and disk templates.
 fn snapshot(level: u32, templates: &[DiskTemplate]) -> Bytes {
     let name = ClusterName::new("cluster.t").expect("valid");
     let cluster = Cluster {
@@ -38,7 +38,7 @@ fn templates(bytes: &[u8], levels: Levels) -> Vec<DiskTemplate> {
 fn a_word_that_a_reader_does_not_know_is_refused_by_the_level_that_it_came_with() {
     let known = snapshot(STATE_LEVEL, &[DiskTemplate::SharedFile]);
     assert_eq!(templates(&known, STATE_LEVELS), [DiskTemplate::SharedFile]);
-    // The same, from a program with another template and another level.
+    // The same snapshot from a newer release, with a higher level and an unknown template.
     let mut later = snapshot(STATE_LEVEL + 1, &[DiskTemplate::SharedFile]).to_vec();
     let word = b"sharedfile";
     while let Some(at) = later.windows(word.len()).position(|part| part == word) {
