@@ -52,11 +52,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let this = NodeUuid(Uuid::from_u128(1));
+    let node_id = NodeUuid(Uuid::from_u128(1));
     let start = Instant::now();
     let store = Store::open(StoreConfig {
         dir: dir.to_owned(),
-        node: this,
+        node: node_id,
         in_use: false,
         known: Revision(0),
         clock: Arc::new(move || Timestamp(start.elapsed().as_micros() as u64)),
@@ -69,73 +69,88 @@ async fn run(dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
         seed: 1,
     })
     .await?;
-    store.bootstrap(init(this)?).await?;
-    let reign = store.take_over(DEADLINE).await?;
+    store.bootstrap(init(node_id)?).await?;
+    let term = store.take_over(DEADLINE).await?;
 
-    let mut alone = Vec::new();
+    let mut latencies = Vec::new();
     for request in 0..N_SEQUENTIAL {
-        let since = Instant::now();
-        submit(&store, reign, request).await?;
-        alone.push(since.elapsed());
+        let started = Instant::now();
+        submit(&store, term, request).await?;
+        latencies.push(started.elapsed());
     }
-    alone.sort_unstable();
-    let p = |percent: usize| alone[alone.len() * percent / 100];
-    println!("one at a time: p50 {:?}, p90 {:?}, p99 {:?}", p(50), p(90), p(99));
+    latencies.sort_unstable();
+    let percentile = |percent: usize| latencies[latencies.len() * percent / 100];
+    println!(
+        "one at a time: p50 {:?}, p90 {:?}, p99 {:?}",
+        percentile(50),
+        percentile(90),
+        percentile(99)
+    );
 
     let mut rounds = Vec::new();
     for round in 1..=N_ROUNDS {
-        let since = Instant::now();
+        let started = Instant::now();
         let proposals: Vec<_> = (0..N_AT_ONCE)
             .map(|i| {
                 let store = store.clone();
                 let request = round * 1_000_000 + i;
-                tokio::spawn(async move { submit(&store, reign, request).await })
+                tokio::spawn(async move { submit(&store, term, request).await })
             })
             .collect();
         for proposal in proposals {
             proposal.await??;
         }
-        rounds.push(since.elapsed());
+        rounds.push(started.elapsed());
     }
     rounds.sort_unstable();
     let median = rounds[rounds.len() / 2];
     let per_second = N_AT_ONCE as f64 / median.as_secs_f64();
     println!("{N_AT_ONCE} at once: all after {median:?} (median), {per_second:.0} per second");
     let entries = store.snapshot().revision;
-    let since = Instant::now();
+    let started = Instant::now();
     store.shutdown().await?;
-    println!("{entries} entries, shut down in {:?}", since.elapsed());
-    let since = Instant::now();
+    println!("{entries} entries, shut down in {:?}", started.elapsed());
+    let started = Instant::now();
     drop(store);
-    println!("dropped in {:?}", since.elapsed());
+    println!("dropped in {:?}", started.elapsed());
     Ok(())
 }
 
-async fn submit(store: &Store, reign: ReignId, request: u128) -> Result<(), String> {
+async fn submit(store: &Store, term: ReignId, request: u128) -> Result<(), String> {
     let command = Command::Submit {
-        reign,
+        reign: term,
         request: RequestId(Uuid::from_u128(request)),
         jobs: vec![NewJob { ops: vec![OpRequest::from(TestDelay::default())] }],
         secrets: std::collections::BTreeMap::new(),
     };
-    match store.propose(command, DEADLINE).await.map_err(|e| e.to_string())?.applied {
+    match store.propose(command, DEADLINE).await.map_err(|error| error.to_string())?.applied {
         Applied::Jobs(_) => Ok(()),
         other => Err(format!("submitting answered {other:?}")),
     }
 }
 
-fn init(this: NodeUuid) -> Result<InitCluster, Box<dyn std::error::Error>> {
-    let at = Timestamp::default();
+fn init(node_id: NodeUuid) -> Result<InitCluster, Box<dyn std::error::Error>> {
+    let created_at = Timestamp::default();
     let group = GroupUuid(Uuid::from_u128(2));
     Ok(InitCluster {
         cluster: Cluster {
             candidate_pool_size: 1,
-            ..Cluster::new(ClusterUuid(Uuid::from_u128(3)), ClusterName::new("cluster1")?, at)
+            ..Cluster::new(
+                ClusterUuid(Uuid::from_u128(3)),
+                ClusterName::new("cluster1")?,
+                created_at,
+            )
         },
-        group: NodeGroup::new(group, GroupName::new("default")?, at),
+        group: NodeGroup::new(group, GroupName::new("default")?, created_at),
         node: Node {
             master_candidate: true,
-            ..Node::new(this, NodeName::new("node1")?, "127.0.0.1:1811".into(), group, at)
+            ..Node::new(
+                node_id,
+                NodeName::new("node1")?,
+                "127.0.0.1:1811".into(),
+                group,
+                created_at,
+            )
         },
         level: STATE_LEVEL,
     })

@@ -270,8 +270,5 @@ pub enum TransportError {
     Timeout,
     /// The request was sent, but the reply is invalid.
     #[error("bad reply: {reason}")]
-    BadReply {
-        /// What is wrong with it.
-        reason: String,
-    },
+    BadReply { reason: String },
 }

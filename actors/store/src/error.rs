@@ -95,28 +95,16 @@ pub enum StoreError {
     NoQuorum,
     /// The operation timed out.
     #[error("{what} did not end within {deadline:?}")]
-    Timeout {
-        /// What was waited for.
-        what: &'static str,
-        deadline: Duration,
-    },
+    Timeout { what: &'static str, deadline: Duration },
     /// The revision was not reached in time.
     #[error("revision {wanted} was not reached, the state is at {reached}")]
-    Behind {
-        /// What was waited for.
-        wanted: Revision,
-        reached: Revision,
-    },
+    Behind { wanted: Revision, reached: Revision },
     /// Raft rejected the membership change.
     #[error("cannot change the voters: {reason}")]
     Membership { reason: String },
     /// The node cannot become a voter or the leader at present.
     #[error("node {node} cannot lead: {reason}")]
-    NotFit {
-        node: NodeUuid,
-        /// Why not.
-        reason: &'static str,
-    },
+    NotFit { node: NodeUuid, reason: &'static str },
     /// The history could not be read.
     #[error("cannot read the history")]
     History(#[source] DiskError),
@@ -181,10 +169,7 @@ pub enum ProposeError {
     NotPermitted(#[source] NotPermitted),
     /// Outcome unknown: the entry was accepted but not committed in time.
     #[error("not committed within {deadline:?}, outcome unknown")]
-    Timeout {
-        /// How long was waited.
-        deadline: Duration,
-    },
+    Timeout { deadline: Duration },
     /// Outcome unknown: another leader took over while the entry was in flight.
     #[error("the leader changed meanwhile, outcome unknown")]
     LeaderChanged {

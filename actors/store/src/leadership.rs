@@ -43,19 +43,19 @@ pub(crate) fn watch_raft(
     context: &Arc<NodeContext>,
 ) -> Arc<watch::Sender<Leadership>> {
     let mut metrics = raft.server_metrics();
-    let seen = {
-        let now = metrics.borrow_and_update();
-        leadership(now.state, now.current_leader)
+    let initial = {
+        let current = metrics.borrow_and_update();
+        leadership(current.state, current.current_leader)
     };
-    let published = Arc::new(watch::Sender::new(seen));
+    let published = Arc::new(watch::Sender::new(initial));
     let publish = published.clone();
     context.spawn(async move {
         while metrics.changed().await.is_ok() {
-            let now = {
-                let now = metrics.borrow_and_update();
-                leadership(now.state, now.current_leader)
+            let role = {
+                let current = metrics.borrow_and_update();
+                leadership(current.state, current.current_leader)
             };
-            publish.send_if_modified(|old| std::mem::replace(old, now) != now);
+            publish.send_if_modified(|old| std::mem::replace(old, role) != role);
         }
         publish.send_replace(Leadership::Stopped);
     });

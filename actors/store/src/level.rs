@@ -80,9 +80,9 @@ pub(crate) fn known_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<
     let unknown = |detail: String| DiskError::UnknownEntry { index, detail };
     let entry: Entry =
         gantry_wire::decode(encoded).map_err(|e| unknown(ErrorChain(&e).to_string()))?;
-    let needs = entry.command.level();
-    if needs > levels.newest {
-        return Err(unknown(format!("{} requires state level {needs}", entry.command.kind())));
+    let required = entry.command.level();
+    if required > levels.newest {
+        return Err(unknown(format!("{} requires state level {required}", entry.command.kind())));
     }
     Ok(entry)
 }

@@ -187,19 +187,18 @@ impl KeptLog {
         let by_time = next_generation(self.state.generation, now) * ENTRIES_PER_SECOND;
         let index = by_time.max(self.last.0 + ENTRIES_SKIPPED);
         let last = LogIdForm { term: self.term + 1, index };
-        let at = (Revision(last.index), now);
-        let begun = self.state.begun_anew(node, address, at);
-        let state = begun.map_err(BeginError::State)?;
+        let recovered = self.state.begun_anew(node, address, Revision(last.index), now);
+        let state = recovered.map_err(BeginError::State)?;
         let voters = vec![BTreeSet::from([node])];
         let members = MembershipForm { voters, learners: BTreeSet::new() };
-        let kept = Self {
+        let saved = Self {
             state,
             last: Revision(last.index),
             term: last.term,
             members: MembershipAt { at: Some(last), members },
             ..self
         };
-        kept.write(config, last).map_err(|source| BeginError::Open(on_disk(config, source)))
+        saved.write(config, last).map_err(|source| BeginError::Open(on_disk(config, source)))
     }
 
     fn write(&self, config: &StoreConfig, last: LogIdForm) -> Result<(), DiskError> {
@@ -218,7 +217,7 @@ impl KeptLog {
 }
 
 fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
-    let mut kept = match &files.kept {
+    let mut saved = match &files.kept {
         Some(head) => KeptLog {
             state: head.state.clone(),
             last: Revision(head.last.index),
@@ -241,19 +240,19 @@ fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
         let records = files.log.file().read(next..next + READ_AT_ONCE)?;
         let Some(end) = records.last().map(|record| record.id.index + 1) else { break };
         for record in records {
-            kept.last = Revision(record.id.index);
-            kept.term = record.id.term;
+            saved.last = Revision(record.id.index);
+            saved.term = record.id.term;
             match record.payload {
                 PayloadForm::Blank => {}
                 PayloadForm::Membership(members) => {
-                    kept.members = MembershipAt { at: Some(record.id), members };
+                    saved.members = MembershipAt { at: Some(record.id), members };
                 }
                 PayloadForm::Entry(encoded) => {
                     let entry = known_entry(record.id.index, &encoded, levels)?;
-                    let mut left = Vec::new();
-                    kept.state.apply_into(kept.last, &entry, &mut left);
-                    kept.at = entry.at;
-                    if files.history.push(left) {
+                    let mut emitted = Vec::new();
+                    saved.state.apply_into(saved.last, &entry, &mut emitted);
+                    saved.at = entry.at;
+                    if files.history.push(emitted) {
                         files.history.flush()?;
                     }
                 }
@@ -262,8 +261,8 @@ fn read_all(files: &Files, levels: Levels) -> Result<KeptLog, DiskError> {
         next = end;
     }
     files.history.flush()?;
-    kept.voters = kept.members.members.voters.iter().flatten().copied().collect();
-    Ok(kept)
+    saved.voters = saved.members.members.voters.iter().flatten().copied().collect();
+    Ok(saved)
 }
 
 /// Copies the history of one log to another, which has none yet.

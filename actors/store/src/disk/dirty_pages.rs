@@ -27,7 +27,7 @@ impl DirtyPages {
         for (number, in_page, range) in spans(offset, bytes.len()) {
             let page = match self.pages.entry(number) {
                 std::collections::btree_map::Entry::Occupied(page) => page.into_mut(),
-                std::collections::btree_map::Entry::Vacant(free) => free.insert(load(number)?),
+                std::collections::btree_map::Entry::Vacant(vacant) => vacant.insert(load(number)?),
             };
             let n_bytes = range.len();
             page[in_page..in_page + n_bytes].copy_from_slice(&bytes[range]);
@@ -55,10 +55,11 @@ impl DirtyPages {
 
     /// Drops the pages beyond `len`, and zeroes the rest of the last page.
     pub(super) fn cut(&mut self, len: u64) {
-        let whole = len / PAGE_BYTES;
+        let n_full_pages = len / PAGE_BYTES;
         let rest = (len % PAGE_BYTES) as usize;
-        self.pages.retain(|number, _| *number < whole || (*number == whole && rest > 0));
-        if let Some(page) = self.pages.get_mut(&whole) {
+        self.pages
+            .retain(|number, _| *number < n_full_pages || (*number == n_full_pages && rest > 0));
+        if let Some(page) = self.pages.get_mut(&n_full_pages) {
             page[rest..].fill(0);
         }
     }
@@ -105,12 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn cutting_blanks_what_lies_beyond() {
+    fn truncation_zeroes_the_bytes_beyond_the_new_length() {
         let mut dirty = DirtyPages::default();
         dirty.write(0, &[7; 10_000], blank).expect("writes");
         dirty.cut(5000);
         let mut out = vec![1; 10_000];
         dirty.read(0, &mut out, blank).expect("reads");
-        assert!(out[..5000].iter().all(|b| *b == 7) && out[5000..].iter().all(|b| *b == 0));
+        assert!(
+            out[..5000].iter().all(|byte| *byte == 7) && out[5000..].iter().all(|byte| *byte == 0)
+        );
     }
 }

@@ -72,7 +72,7 @@ impl FaultyDisk {
         if let Medium::Files(dir) = &medium {
             std::fs::create_dir_all(dir)?;
         }
-        let world = World {
+        let state = World {
             files: BTreeMap::new(),
             medium,
             power_cycle: 0,
@@ -86,7 +86,7 @@ impl FaultyDisk {
             n_appends: 0,
             append_crash: None,
         };
-        Ok(Self { world: Arc::new(Mutex::new(world)) })
+        Ok(Self { world: Arc::new(Mutex::new(state)) })
     }
 
     /// Creates an empty disk in memory.
@@ -120,8 +120,8 @@ impl FaultyDisk {
     }
 
     /// Sets how long a flush takes on the runtime's clock.
-    pub fn slow_syncs(&self, takes: Duration) {
-        self.world().sync_takes = takes;
+    pub fn slow_syncs(&self, duration: Duration) {
+        self.world().sync_takes = duration;
     }
 
     /// Returns the number of log flushes so far.
@@ -135,11 +135,11 @@ impl FaultyDisk {
     ///
     /// # Errors
     /// The I/O error if the underlying medium fails.
-    pub fn lose_power(&self, torn_by: Option<u64>) -> io::Result<()> {
-        let mut world = self.world();
-        let dirty = world.cut_power();
-        if let Some(seed) = torn_by {
-            world.tear(dirty, seed)?;
+    pub fn lose_power(&self, tear_seed: Option<u64>) -> io::Result<()> {
+        let mut state = self.world();
+        let dirty = state.cut_power();
+        if let Some(seed) = tear_seed {
+            state.tear(dirty, seed)?;
         }
         Ok(())
     }
@@ -169,12 +169,12 @@ impl FaultyDisk {
     /// # Errors
     /// The I/O error if the medium fails.
     pub fn files(&self) -> io::Result<Vec<(String, u64)>> {
-        let mut world = self.world();
-        let names: Vec<String> = world.names().map(str::to_owned).collect();
+        let mut state = self.world();
+        let names: Vec<String> = state.names().map(str::to_owned).collect();
         names
             .into_iter()
             .map(|name| {
-                let len = world.file(&name)?.len()?;
+                let len = state.file(&name)?.len()?;
                 Ok((name, len))
             })
             .collect()
@@ -193,8 +193,8 @@ impl FaultyDisk {
     /// # Errors
     /// The I/O error if the medium fails.
     pub fn find(&self, needle: &[u8]) -> io::Result<Vec<u64>> {
-        let mut world = self.world();
-        let file = world.file(LOG)?;
+        let mut state = self.world();
+        let file = state.file(LOG)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read(0, &mut bytes)?;
         let found = bytes.windows(needle.len()).enumerate().filter(|(_, part)| *part == needle);
@@ -364,12 +364,12 @@ impl FlushedFile {
 
 impl Disk for FaultyDisk {
     fn open_log(&self) -> io::Result<Box<dyn StorageBackend>> {
-        let mut world = self.world();
-        world.power_cycle += 1;
-        world.dirty = DirtyPages::default();
-        world.log_len = world.file(LOG)?.len()?;
-        world.valid_len = world.log_len;
-        let power_cycle = world.power_cycle;
+        let mut state = self.world();
+        state.power_cycle += 1;
+        state.dirty = DirtyPages::default();
+        state.log_len = state.file(LOG)?.len()?;
+        state.valid_len = state.log_len;
+        let power_cycle = state.power_cycle;
         Ok(Box::new(FaultyBackend { disk: self.clone(), power_cycle }))
     }
 
@@ -379,20 +379,20 @@ impl Disk for FaultyDisk {
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let mut world = self.world();
-        let file = world.file(name)?;
+        let mut state = self.world();
+        let file = state.file(name)?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read(0, &mut bytes)?;
         Ok((!bytes.is_empty()).then_some(bytes))
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut world = self.world();
-        if world.sync_fails {
+        let mut state = self.world();
+        if state.sync_fails {
             return Err(io::Error::other("injected: flush failed"));
         }
-        world.use_space(bytes.len())?;
-        let file = world.file(name)?;
+        state.use_space(bytes.len())?;
+        let file = state.file(name)?;
         file.set_len(bytes.len() as u64)?;
         file.write(0, bytes)?;
         file.sync()
@@ -416,9 +416,9 @@ pub struct FaultyBackend {
 
 impl FaultyBackend {
     fn world(&self) -> io::Result<MutexGuard<'_, World>> {
-        let world = self.disk.world();
-        if world.power_cycle == self.power_cycle {
-            Ok(world)
+        let state = self.disk.world();
+        if state.power_cycle == self.power_cycle {
+            Ok(state)
         } else {
             Err(io::Error::new(io::ErrorKind::NotConnected, "injected: the power was lost"))
         }
@@ -431,23 +431,23 @@ impl StorageBackend for FaultyBackend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut world = self.world()?;
-        if offset + out.len() as u64 > world.log_len {
+        let mut state = self.world()?;
+        if offset + out.len() as u64 > state.log_len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let dirty = std::mem::take(&mut world.dirty);
-        let done = dirty.read(offset, out, |number| world.flushed_page(number));
-        world.dirty = dirty;
-        done
+        let dirty = std::mem::take(&mut state.dirty);
+        let result = dirty.read(offset, out, |number| state.flushed_page(number));
+        state.dirty = dirty;
+        result
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut world = self.world()?;
-        if len < world.log_len {
-            world.dirty.cut(len);
-            world.valid_len = world.valid_len.min(len);
+        let mut state = self.world()?;
+        if len < state.log_len {
+            state.dirty.cut(len);
+            state.valid_len = state.valid_len.min(len);
         }
-        world.log_len = len;
+        state.log_len = len;
         Ok(())
     }
 
@@ -456,11 +456,11 @@ impl StorageBackend for FaultyBackend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut world = self.world()?;
-        world.use_space(data.len())?;
-        let mut dirty = std::mem::take(&mut world.dirty);
-        let done = dirty.write(offset, data, |number| world.flushed_page(number));
-        world.dirty = dirty;
-        done
+        let mut state = self.world()?;
+        state.use_space(data.len())?;
+        let mut dirty = std::mem::take(&mut state.dirty);
+        let result = dirty.write(offset, data, |number| state.flushed_page(number));
+        state.dirty = dirty;
+        result
     }
 }

@@ -35,8 +35,8 @@ impl FaultyFiles {
     }
 
     fn world(&self) -> io::Result<MutexGuard<'_, World>> {
-        let world = self.disk.world();
-        if world.power_cycle == self.power_cycle { Ok(world) } else { Err(lost()) }
+        let state = self.disk.world();
+        if state.power_cycle == self.power_cycle { Ok(state) } else { Err(lost()) }
     }
 }
 
@@ -88,12 +88,12 @@ impl World {
 
 impl HistoryFiles for FaultyFiles {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {
-        let mut world = self.world()?;
+        let mut state = self.world()?;
         let names: Vec<String> =
-            world.names().filter_map(|name| name.strip_prefix(PREFIX)).map(str::to_owned).collect();
+            state.names().filter_map(|name| name.strip_prefix(PREFIX)).map(str::to_owned).collect();
         let mut files = Vec::new();
         for name in names {
-            let len = world.file(&format!("{PREFIX}{name}"))?.len()?;
+            let len = state.file(&format!("{PREFIX}{name}"))?.len()?;
             files.push((name, len));
         }
         Ok(files)
@@ -108,16 +108,16 @@ impl HistoryFiles for FaultyFiles {
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut world = self.world()?;
-        if world.sync_fails {
+        let mut state = self.world()?;
+        if state.sync_fails {
             return Err(io::Error::other("injected: flush failed"));
         }
-        world.use_space(bytes.len())?;
-        if world.crash_is_due().is_some() {
-            world.cut_power();
+        state.use_space(bytes.len())?;
+        if state.crash_is_due().is_some() {
+            state.cut_power();
             return Err(lost());
         }
-        let file = world.file(&format!("{PREFIX}{name}"))?;
+        let file = state.file(&format!("{PREFIX}{name}"))?;
         file.set_len(bytes.len() as u64)?;
         file.write(0, bytes)?;
         file.sync()

@@ -99,9 +99,9 @@ impl HistoryFiles for RealFiles {
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let new = format!("{name}{NEW_SUFFIX}");
-        self.append(&new, 0, bytes)?;
-        fs::rename(self.dir.join(new), self.dir.join(name))?;
+        let temp_name = format!("{name}{NEW_SUFFIX}");
+        self.append(&temp_name, 0, bytes)?;
+        fs::rename(self.dir.join(temp_name), self.dir.join(name))?;
         self.sync_dir()
     }
 

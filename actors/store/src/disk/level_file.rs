@@ -21,8 +21,9 @@ pub(crate) struct LevelFile {
 impl LevelFile {
     /// Reads the file. The level is 0 if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
-        let read = disk.read(LEVEL_FILE).map_err(|e| DiskError::io("read", LEVEL_FILE, e))?;
-        let kept = match read {
+        let content =
+            disk.read(LEVEL_FILE).map_err(|error| DiskError::io("read", LEVEL_FILE, error))?;
+        let level = match content {
             None => 0,
             Some(bytes) => {
                 let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -30,7 +31,7 @@ impl LevelFile {
                 number.map_err(|_| DiskError::corrupt("the level file", format!("{text:?}")))?
             }
         };
-        Ok(Self { disk, kept: Mutex::new(kept) })
+        Ok(Self { disk, kept: Mutex::new(level) })
     }
 
     /// Returns the highest level reached so far.
@@ -40,12 +41,12 @@ impl LevelFile {
 
     /// Durably records `level` if it is higher than the current one. Blocks on the disk.
     pub(crate) fn reached(&self, level: u32) -> Result<(), DiskError> {
-        let mut kept = self.lock();
-        if level > *kept {
+        let mut current = self.lock();
+        if level > *current {
             self.disk
                 .replace(LEVEL_FILE, format!("{level}\n").as_bytes())
-                .map_err(|e| DiskError::io("replace", LEVEL_FILE, e))?;
-            *kept = level;
+                .map_err(|error| DiskError::io("replace", LEVEL_FILE, error))?;
+            *current = level;
         }
         Ok(())
     }
@@ -61,7 +62,7 @@ mod tests {
     use crate::disk::FaultyDisk;
 
     #[test]
-    fn the_highest_level_is_what_stays() {
+    fn the_file_keeps_the_highest_level() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
         let file = LevelFile::open(disk.clone()).expect("opens");
         assert_eq!(file.level(), 0);
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_number_is_not_taken_for_one() {
+    fn a_file_without_a_number_is_corrupt() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
         disk.replace(LEVEL_FILE, b"five").expect("writes");
         assert!(matches!(LevelFile::open(disk), Err(DiskError::Corrupt { .. })));

@@ -24,7 +24,7 @@ impl LineageFile {
     /// Reads the file. The generation is 0 if the file does not exist.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let read = disk.read(LINEAGE_FILE).map_err(|e| DiskError::io("read", LINEAGE_FILE, e))?;
-        let kept = match read {
+        let generation = match read {
             None => 0,
             Some(bytes) => {
                 let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -32,7 +32,7 @@ impl LineageFile {
                 number.map_err(|_| DiskError::corrupt("the lineage file", format!("{text:?}")))?
             }
         };
-        Ok(Self { disk, kept: Mutex::new(kept) })
+        Ok(Self { disk, kept: Mutex::new(generation) })
     }
 
     pub(crate) fn lineage(&self) -> u64 {
@@ -40,13 +40,13 @@ impl LineageFile {
     }
 
     /// Durably raises the generation of a log that is still empty. Never lowers it. Blocks.
-    pub(crate) fn take(&self, lineage: u64) -> Result<(), DiskError> {
-        let mut kept = self.lock();
-        if lineage > *kept {
+    pub(crate) fn take(&self, generation: u64) -> Result<(), DiskError> {
+        let mut current = self.lock();
+        if generation > *current {
             self.disk
-                .replace(LINEAGE_FILE, format!("{lineage}\n").as_bytes())
+                .replace(LINEAGE_FILE, format!("{generation}\n").as_bytes())
                 .map_err(|e| DiskError::io("replace", LINEAGE_FILE, e))?;
-            *kept = lineage;
+            *current = generation;
         }
         Ok(())
     }
@@ -62,12 +62,12 @@ mod tests {
     use crate::disk::FaultyDisk;
 
     #[test]
-    fn it_is_remembered_and_never_goes_back() {
+    fn generation_is_persisted_and_never_decreases() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
         let file = LineageFile::open(disk.clone()).expect("opens");
         assert_eq!(file.lineage(), 0);
-        for lineage in [2, 1] {
-            file.take(lineage).expect("writes");
+        for generation in [2, 1] {
+            file.take(generation).expect("writes");
         }
         assert_eq!(LineageFile::open(disk.clone()).expect("opens").lineage(), 2);
         disk.replace(LINEAGE_FILE, b"two").expect("writes");

@@ -110,18 +110,18 @@ impl LogFile {
         node: NodeUuid,
         levels: Levels,
     ) -> Result<(Self, Marks), DiskError> {
-        let lost = |detail: &str| DiskError::corrupt("the log", detail);
+        let corrupt = |detail: &str| DiskError::corrupt("the log", detail);
         let backend = disk.open_log().map_err(|e| DiskError::io("open", "the log", e))?;
         if unfinished::has_nothing(backend.as_ref())
             .map_err(|e| DiskError::io("read", "the log", e))?
         {
-            return Err(lost("it is empty, although this node has used it"));
+            return Err(corrupt("it is empty, although this node has used it"));
         }
-        let (file, marks) = Self::open_on(backend, node, levels)?;
-        if marks.last.is_some() && marks.vote.is_none() {
-            return Err(lost("it has entries, but not the vote of this node"));
+        let (file, metadata) = Self::open_on(backend, node, levels)?;
+        if metadata.last.is_some() && metadata.vote.is_none() {
+            return Err(corrupt("it has entries, but not the vote of this node"));
         }
-        Ok((file, marks))
+        Ok((file, metadata))
     }
 
     fn open_on(
@@ -137,8 +137,8 @@ impl LogFile {
             .map_err(|e| DiskError::log("open", e))?;
         let file = Self { database: RwLock::new(Some(database)) };
         file.check_header(node)?;
-        let marks = file.check_records(levels)?;
-        Ok((file, marks))
+        let metadata = file.check_records(levels)?;
+        Ok((file, metadata))
     }
 
     /// Applies all `writes` atomically and durably.
@@ -149,18 +149,18 @@ impl LogFile {
     ) -> Result<(), DiskError> {
         self.transaction("write", |tx| {
             let mut records = tx.open_table(RECORDS).map_err(|e| DiskError::log("write", e))?;
-            let mut marks = tx.open_table(MARKS).map_err(|e| DiskError::log("write", e))?;
+            let mut metadata = tx.open_table(MARKS).map_err(|e| DiskError::log("write", e))?;
             for write in writes {
                 match write {
-                    LogWrite::Append(new) => {
-                        for (index, bytes) in new {
-                            let kept = summed(*index, bytes);
+                    LogWrite::Append(new_records) => {
+                        for (index, bytes) in new_records {
+                            let stored = summed(*index, bytes);
                             records
-                                .insert(index, kept.as_slice())
+                                .insert(index, stored.as_slice())
                                 .map_err(|e| DiskError::log("append to", e))?;
                         }
                     }
-                    LogWrite::Vote(vote) => put(&mut marks, VOTE, vote)?,
+                    LogWrite::Vote(vote) => put(&mut metadata, VOTE, vote)?,
                     LogWrite::Truncate { from } => records
                         .retain_in(*from.., |_, _| false)
                         .map_err(|e| DiskError::log("truncate", e))?,
@@ -168,12 +168,12 @@ impl LogFile {
                         records
                             .retain_in(..=upto.index, |_, _| false)
                             .map_err(|e| DiskError::log("purge", e))?;
-                        put(&mut marks, PURGED, upto)?;
+                        put(&mut metadata, PURGED, upto)?;
                     }
                 }
             }
             if let Some(committed) = committed {
-                put(&mut marks, COMMITTED, &committed)?;
+                put(&mut metadata, COMMITTED, &committed)?;
             }
             Ok(())
         })
@@ -185,9 +185,9 @@ impl LogFile {
         let table = tx.open_table(RECORDS).map_err(|e| DiskError::log("read", e))?;
         let mut records = Vec::new();
         for row in table.range(range).map_err(|e| DiskError::log("read", e))? {
-            let (index, kept) = row.map_err(|e| DiskError::log("read", e))?;
-            let record = unsummed(index.value(), kept.value())?;
-            check_follows(records.last().map(|r: &RecordForm| r.id.index), index.value())?;
+            let (index, stored) = row.map_err(|e| DiskError::log("read", e))?;
+            let record = unsummed(index.value(), stored.value())?;
+            check_follows(records.last().map(|last: &RecordForm| last.id.index), index.value())?;
             records.push(record);
         }
         Ok(records)
@@ -222,17 +222,17 @@ impl LogFile {
     }
 
     fn check_header(&self, node: NodeUuid) -> Result<(), DiskError> {
-        let mut found = None;
+        let mut existing = None;
         self.transaction("open", |tx| {
             tx.open_table(RECORDS).map_err(|e| DiskError::log("open", e))?;
-            let mut marks = tx.open_table(MARKS).map_err(|e| DiskError::log("open", e))?;
-            found = get::<HeaderForm>(&marks, HEADER)?;
-            if found.is_none() {
-                put(&mut marks, HEADER, &HeaderForm { version: LOG_VERSION, node })?;
+            let mut metadata = tx.open_table(MARKS).map_err(|e| DiskError::log("open", e))?;
+            existing = get::<HeaderForm>(&metadata, HEADER)?;
+            if existing.is_none() {
+                put(&mut metadata, HEADER, &HeaderForm { version: LOG_VERSION, node })?;
             }
             Ok(())
         })?;
-        match found {
+        match existing {
             Some(header) if header.version != LOG_VERSION => Err(DiskError::UnknownVersion {
                 file: "the log",
                 found: header.version,
@@ -249,7 +249,7 @@ impl LogFile {
     fn check_records(&self, levels: Levels) -> Result<Marks, DiskError> {
         let tx = self.begin_read()?;
         let table = tx.open_table(MARKS).map_err(|e| DiskError::log("read", e))?;
-        let mut marks = Marks {
+        let mut metadata = Marks {
             vote: get(&table, VOTE)?,
             committed: get(&table, COMMITTED)?,
             purged: get(&table, PURGED)?,
@@ -257,24 +257,24 @@ impl LogFile {
             latest_at: Timestamp::default(),
             members: None,
         };
-        marks.last = marks.purged;
+        metadata.last = metadata.purged;
         let mut last_entry = None;
         let table = tx.open_table(RECORDS).map_err(|e| DiskError::log("read", e))?;
         for row in table.iter().map_err(|e| DiskError::log("read", e))? {
-            let (index, kept) = row.map_err(|e| DiskError::log("read", e))?;
-            let record = unsummed(index.value(), kept.value())?;
-            check_follows(marks.last.map(|last| last.index), index.value())?;
-            marks.last = Some(record.id);
+            let (index, stored) = row.map_err(|e| DiskError::log("read", e))?;
+            let record = unsummed(index.value(), stored.value())?;
+            check_follows(metadata.last.map(|last| last.index), index.value())?;
+            metadata.last = Some(record.id);
             match record.payload {
                 PayloadForm::Entry(encoded) => last_entry = Some((record.id.index, encoded)),
-                PayloadForm::Membership(members) => marks.members = Some(members),
+                PayloadForm::Membership(members) => metadata.members = Some(members),
                 PayloadForm::Blank => {}
             }
         }
         if let Some((index, encoded)) = last_entry {
-            marks.latest_at = known_entry(index, &encoded, levels)?.at;
+            metadata.latest_at = known_entry(index, &encoded, levels)?.at;
         }
-        Ok(marks)
+        Ok(metadata)
     }
 }
 
@@ -289,15 +289,15 @@ fn check_follows(previous: Option<u64>, index: u64) -> Result<(), DiskError> {
 }
 
 fn summed(index: u64, bytes: &[u8]) -> Vec<u8> {
-    let mut kept = Vec::with_capacity(RECORD_SUM_BYTES + bytes.len());
-    kept.extend(record_sum(index, bytes));
-    kept.extend(bytes);
-    kept
+    let mut stored = Vec::with_capacity(RECORD_SUM_BYTES + bytes.len());
+    stored.extend(record_sum(index, bytes));
+    stored.extend(bytes);
+    stored
 }
 
 /// Verifies the checksum that [`summed`] added and returns the bytes after it.
-fn intact<'a>(index: u64, kept: &'a [u8], what: &str) -> Result<&'a [u8], DiskError> {
-    let (sum, bytes) = kept
+fn intact<'a>(index: u64, stored: &'a [u8], what: &str) -> Result<&'a [u8], DiskError> {
+    let (sum, bytes) = stored
         .split_at_checked(RECORD_SUM_BYTES)
         .ok_or_else(|| DiskError::corrupt(what, "it is shorter than its checksum"))?;
     if sum == record_sum(index, bytes) {
@@ -307,9 +307,9 @@ fn intact<'a>(index: u64, kept: &'a [u8], what: &str) -> Result<&'a [u8], DiskEr
     }
 }
 
-fn unsummed(index: u64, kept: &[u8]) -> Result<RecordForm, DiskError> {
+fn unsummed(index: u64, stored: &[u8]) -> Result<RecordForm, DiskError> {
     let what = format!("log record {index}");
-    let bytes = intact(index, kept, &what)?;
+    let bytes = intact(index, stored, &what)?;
     let record: RecordForm =
         gantry_wire::decode(bytes).map_err(|e| DiskError::corrupt(&*what, e.to_string()))?;
     if record.id.index != index {
@@ -325,11 +325,11 @@ fn get<T: DeserializeOwned>(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &'static str,
 ) -> Result<Option<T>, DiskError> {
-    let Some(kept) = table.get(name).map_err(|e| DiskError::log("read", e))? else {
+    let Some(stored) = table.get(name).map_err(|e| DiskError::log("read", e))? else {
         return Ok(None);
     };
     let what = format!("log mark {name}");
-    let bytes = intact(MARK_SUM_INDEX, kept.value(), &what)?;
+    let bytes = intact(MARK_SUM_INDEX, stored.value(), &what)?;
     gantry_wire::decode(bytes).map(Some).map_err(|e| DiskError::corrupt(what, e.to_string()))
 }
 
@@ -422,18 +422,18 @@ mod tests {
 
     fn log_of(indexes: &[u64]) -> (FaultyDisk, LogFile) {
         let disk = FaultyDisk::in_memory();
-        let (file, marks) = LogFile::open(&disk, NODE, STATE_LEVELS).expect("opens");
-        assert_eq!(marks, Marks::default());
+        let (file, metadata) = LogFile::open(&disk, NODE, STATE_LEVELS).expect("opens");
+        assert_eq!(metadata, Marks::default());
         let records = indexes.iter().map(|index| record(*index)).collect();
         file.write(&[LogWrite::Append(records)], None).expect("writes");
         (disk, file)
     }
 
     /// Overwrites record `index` with raw bytes, as a bug or faulty memory might.
-    fn overwrite(file: &LogFile, index: u64, kept: &[u8]) {
+    fn overwrite(file: &LogFile, index: u64, stored: &[u8]) {
         file.transaction("write", |tx| {
             let mut table = tx.open_table(RECORDS).expect("opens");
-            table.insert(index, kept).expect("inserts");
+            table.insert(index, stored).expect("inserts");
             Ok(())
         })
         .expect("commits");
@@ -442,12 +442,12 @@ mod tests {
     fn reopened(disk: &FaultyDisk, file: &LogFile) -> Result<Marks, String> {
         file.close();
         LogFile::open(disk, NODE, STATE_LEVELS)
-            .map(|(_, marks)| marks)
+            .map(|(_, metadata)| metadata)
             .map_err(|error| ErrorChain(&error).to_string())
     }
 
     #[test]
-    fn a_log_comes_back_with_its_marks() {
+    fn metadata_survives_reopening() {
         let (disk, file) = log_of(&[0, 1, 2, 3]);
         let vote = VoteForm { term: 3, node: NODE, committed: true };
         let purged = LogIdForm { term: 1, index: 1 };
@@ -458,7 +458,7 @@ mod tests {
             LogWrite::Purge { upto: purged },
         ];
         file.write(&writes, Some(committed)).expect("writes");
-        let marks = reopened(&disk, &file).expect("opens");
+        let metadata = reopened(&disk, &file).expect("opens");
         let expected = Marks {
             vote: Some(vote),
             committed: Some(committed),
@@ -466,29 +466,30 @@ mod tests {
             last: Some(LogIdForm { term: 1, index: 2 }),
             ..Marks::default()
         };
-        assert_eq!(marks, expected);
+        assert_eq!(metadata, expected);
     }
 
     #[test]
-    fn a_log_whose_making_was_cut_short_is_made_anew() {
+    fn interrupted_creation_is_restarted() {
         // Fail at every point, until the whole file fits.
-        let mut n_cut = 0;
-        for room in (0..).step_by(1_000) {
+        let mut n_interrupted = 0;
+        for free_bytes in (0..).step_by(1_000) {
             let disk = FaultyDisk::in_memory();
-            disk.fill_up(Some(room));
+            disk.fill_up(Some(free_bytes));
             if LogFile::open(&disk, NODE, STATE_LEVELS).is_ok() {
                 break;
             }
-            n_cut += 1;
+            n_interrupted += 1;
             disk.fill_up(None);
-            let (_, marks) = LogFile::open(&disk, NODE, STATE_LEVELS).expect("there is room now");
-            assert_eq!(marks, Marks::default());
+            let (_, metadata) =
+                LogFile::open(&disk, NODE, STATE_LEVELS).expect("there is room now");
+            assert_eq!(metadata, Marks::default());
         }
-        assert!(n_cut > 3, "{n_cut}");
+        assert!(n_interrupted > 3, "{n_interrupted}");
     }
 
     #[test]
-    fn a_log_that_was_used_is_never_made_anew() {
+    fn used_log_is_never_recreated() {
         let open_used = |disk: &FaultyDisk| {
             LogFile::open_used(disk, NODE, STATE_LEVELS)
                 .map(|(file, _)| file.close())
@@ -499,7 +500,7 @@ mod tests {
         assert_eq!(open_used(&disk), Ok(()), "nobody has sent anything yet");
         let (disk, file) = log_of(&[0, 1]);
         file.close();
-        let error = open_used(&disk).expect_err("who was voted for?");
+        let error = open_used(&disk).expect_err("the vote is missing");
         assert!(error.contains("not the vote of this node"), "{error}");
         // Emptied, or full of zeros as after a loss of power on some file systems.
         for len in [0, 1 << 20] {
@@ -513,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_lost_its_beginning_is_no_new_one() {
+    fn log_with_zeroed_header_is_not_treated_as_new() {
         let (disk, file) = log_of(&[0, 1, 2]);
         file.close();
         let log = disk.open_log().expect("opens");
@@ -524,18 +525,18 @@ mod tests {
     }
 
     #[test]
-    fn a_corrupt_record_is_named_at_opening_and_at_reading() {
+    fn corrupt_record_is_reported_on_open_and_on_read() {
         let (disk, file) = log_of(&[0, 1, 2]);
-        let mut kept = summed(1, &record(1).1);
-        *kept.last_mut().expect("not empty") ^= 4;
-        overwrite(&file, 1, &kept);
+        let mut stored = summed(1, &record(1).1);
+        *stored.last_mut().expect("not empty") ^= 4;
+        overwrite(&file, 1, &stored);
         let text = "log record 1 is corrupt: its checksum does not match";
         assert_eq!(ErrorChain(&file.read(0..3).expect_err("corrupt")).to_string(), text);
         assert_eq!(reopened(&disk, &file), Err(text.to_owned()));
     }
 
     #[test]
-    fn a_record_in_the_wrong_place_is_named() {
+    fn record_at_wrong_index_is_reported() {
         let (disk, file) = log_of(&[0, 1, 2]);
         overwrite(&file, 1, &summed(2, &record(2).1));
         let error = reopened(&disk, &file).expect_err("misplaced");
@@ -543,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_in_the_log_is_named() {
+    fn gap_in_the_log_is_reported() {
         let (disk, file) = log_of(&[0, 1, 3]);
         let error = reopened(&disk, &file).expect_err("a hole");
         assert_eq!(error, "log record 1 is corrupt: it is followed by record 3");
@@ -553,8 +554,8 @@ mod tests {
     fn a_log_of_another_version_is_refused() {
         let (disk, file) = log_of(&[0]);
         file.transaction("write", |tx| {
-            let mut marks = tx.open_table(MARKS).expect("opens");
-            put(&mut marks, HEADER, &HeaderForm { version: LOG_VERSION + 1, node: NODE })
+            let mut metadata = tx.open_table(MARKS).expect("opens");
+            put(&mut metadata, HEADER, &HeaderForm { version: LOG_VERSION + 1, node: NODE })
         })
         .expect("commits");
         let error = reopened(&disk, &file).expect_err("unknown");

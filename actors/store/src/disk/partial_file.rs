@@ -43,14 +43,14 @@ impl PartialFile {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let read = disk.read(PARTIAL_FILE).map_err(|e| DiskError::io("read", PARTIAL_FILE, e))?;
         let text = read.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let kept = match text.as_deref().map(str::trim) {
+        let completeness = match text.as_deref().map(str::trim) {
             None | Some(WHOLE) => Kept::Whole,
             Some(PARTIAL) => Kept::Partial { until: None },
             Some(other) => {
                 return Err(DiskError::corrupt("the file 'partial'", format!("{other:?}")));
             }
         };
-        Ok(Self { disk, kept: Mutex::new(kept) })
+        Ok(Self { disk, kept: Mutex::new(completeness) })
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -59,9 +59,9 @@ impl PartialFile {
 
     /// Records that the log lacks entries up to `until` that this node has already acted on.
     pub(crate) fn lacks(&self, until: u64) {
-        let mut kept = self.lock();
-        if *kept == Kept::Whole {
-            *kept = Kept::Behind { until };
+        let mut completeness = self.lock();
+        if *completeness == Kept::Whole {
+            *completeness = Kept::Behind { until };
         }
     }
 
@@ -77,12 +77,12 @@ impl PartialFile {
     /// Durably marks the log as partial if it is still empty. `is_empty` is evaluated under the
     /// lock, because several messages may arrive concurrently. Blocks.
     pub(crate) fn begins(&self, is_empty: impl FnOnce() -> bool) -> Result<(), DiskError> {
-        let mut kept = self.lock();
-        if *kept != Kept::Whole || !is_empty() {
+        let mut completeness = self.lock();
+        if *completeness != Kept::Whole || !is_empty() {
             return Ok(());
         }
         self.write(PARTIAL)?;
-        *kept = Kept::Partial { until: None };
+        *completeness = Kept::Partial { until: None };
         Ok(())
     }
 
@@ -100,8 +100,8 @@ impl PartialFile {
     /// Durably marks the log as complete if `last` reaches the target; returns whether it did.
     /// Blocks.
     pub(crate) fn reaches(&self, last: LogIdForm) -> Result<bool, DiskError> {
-        let mut kept = self.lock();
-        let is_reached = match *kept {
+        let mut completeness = self.lock();
+        let is_reached = match *completeness {
             Kept::Partial { until: Some(until) } => {
                 last.term >= until.term && last.index >= until.index
             }
@@ -112,12 +112,12 @@ impl PartialFile {
             return Ok(false);
         }
         self.write(WHOLE)?;
-        *kept = Kept::Whole;
+        *completeness = Kept::Whole;
         Ok(true)
     }
 
-    fn write(&self, word: &str) -> Result<(), DiskError> {
-        let written = self.disk.replace(PARTIAL_FILE, format!("{word}\n").as_bytes());
+    fn write(&self, value: &str) -> Result<(), DiskError> {
+        let written = self.disk.replace(PARTIAL_FILE, format!("{value}\n").as_bytes());
         written.map_err(|e| DiskError::io("replace", PARTIAL_FILE, e))
     }
 
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_whole_with_all_that_was_decided_when_it_began() {
+    fn log_is_complete_once_it_has_everything_committed_at_the_start() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
         let file = PartialFile::open(disk.clone()).expect("opens");
         assert!(file.is_whole());
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_lacks_what_was_acted_on_elects_only_who_has_it() {
+    fn log_that_is_behind_votes_only_for_candidates_with_the_missing_entries() {
         let file = PartialFile::open(Arc::new(FaultyDisk::in_memory())).expect("opens");
         assert!(file.may_elect(None));
         file.lacks(50);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_restart_a_leader_must_say_again_where_it_ends() {
+    fn catch_up_target_is_forgotten_on_restart() {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::in_memory());
         let file = PartialFile::open(disk.clone()).expect("opens");
         file.begins(|| true).expect("writes");

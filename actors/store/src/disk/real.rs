@@ -53,8 +53,8 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self) -> io::Result<Option<u64>> {
-        let found = nix::sys::statvfs::statvfs(&self.dir)?;
-        Ok(Some(found.blocks_available().saturating_mul(found.fragment_size())))
+        let stats = nix::sys::statvfs::statvfs(&self.dir)?;
+        Ok(Some(stats.blocks_available().saturating_mul(stats.fragment_size())))
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -66,19 +66,19 @@ impl Disk for RealDisk {
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let new = self.dir.join(format!("{name}.new"));
+        let temp_path = self.dir.join(format!("{name}.new"));
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
-        let written = restrict(&mut options).open(&new).and_then(|mut file| {
+        let written = restrict(&mut options).open(&temp_path).and_then(|mut file| {
             file.write_all(bytes)?;
             file.sync_all()
         });
         if let Err(error) = written {
             // If the disk is full, the partial file would keep it full.
-            let _already_failing = fs::remove_file(&new);
+            let _already_failing = fs::remove_file(&temp_path);
             return Err(error);
         }
-        fs::rename(&new, self.dir.join(name))?;
+        fs::rename(&temp_path, self.dir.join(name))?;
         self.sync_dir()
     }
 }

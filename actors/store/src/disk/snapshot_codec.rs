@@ -136,7 +136,9 @@ fn items(state: &ClusterState) -> Vec<SnapshotItem> {
     items.extend(
         state.node_names.iter().map(|(name, id)| SnapshotItem::NodeName(name.clone(), *id)),
     );
-    items.extend(state.instances.iter().map(|(id, i)| SnapshotItem::Instance(*id, i.clone())));
+    items.extend(
+        state.instances.iter().map(|(id, instance)| SnapshotItem::Instance(*id, instance.clone())),
+    );
     items.extend(
         state.instance_names.iter().map(|(name, id)| SnapshotItem::InstanceName(name.clone(), *id)),
     );

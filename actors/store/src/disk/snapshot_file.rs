@@ -55,14 +55,14 @@ impl SnapshotFile {
 
     /// Stores a snapshot unless the stored one is newer. Returns whether it was written.
     pub(crate) fn keep(&self, last: LogIdForm, bytes: &[u8]) -> Result<bool, DiskError> {
-        let mut kept = self.lock();
-        if kept.is_some_and(|kept| kept > last) {
+        let mut stored = self.lock();
+        if stored.is_some_and(|stored| stored > last) {
             return Ok(false);
         }
         self.disk
             .replace(SNAPSHOT_FILE, bytes)
             .map_err(|e| DiskError::io("replace", SNAPSHOT_FILE, e))?;
-        *kept = Some(last);
+        *stored = Some(last);
         Ok(true)
     }
 

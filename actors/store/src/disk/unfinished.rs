@@ -35,16 +35,16 @@ pub(super) fn has_nothing(log: &dyn StorageBackend) -> io::Result<bool> {
 }
 
 /// Whether all bytes in `offset..end` are zero.
-fn is_zero(log: &dyn StorageBackend, mut at: u64, end: u64) -> io::Result<bool> {
+fn is_zero(log: &dyn StorageBackend, mut offset: u64, end: u64) -> io::Result<bool> {
     let mut chunk = vec![0; CHUNK_BYTES];
-    while at < end {
-        let n_bytes = usize::try_from(end - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+    while offset < end {
+        let n_bytes = usize::try_from(end - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
         let chunk = &mut chunk[..n_bytes];
-        log.read(at, chunk)?;
+        log.read(offset, chunk)?;
         if chunk.iter().any(|byte| *byte != 0) {
             return Ok(false);
         }
-        at += n_bytes as u64;
+        offset += n_bytes as u64;
     }
     Ok(true)
 }

@@ -31,15 +31,16 @@ impl Store {
         let metrics = self.inner.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
         let nodes = members.membership().nodes().map(|(node, _)| *node);
-        let levels_of = async |node| self.fitness_of(node).await.map(|fit| fit.levels);
-        let asked = nodes.map(|node| async move { (node, levels_of(node).await) });
-        join_all(asked).await.into_iter().collect()
+        let levels_of =
+            async |node| self.fitness_of(node).await.map(|capabilities| capabilities.levels);
+        let queries = nodes.map(|node| async move { (node, levels_of(node).await) });
+        join_all(queries).await.into_iter().collect()
     }
 
     /// Exchanges recovery generations with `node`. The node with the older generation stops,
     /// because the cluster was recovered without it.
     pub async fn compare_lineage(&self, node: NodeUuid) {
-        let _fitness = self.fitness_of(node).await;
+        let _capabilities = self.fitness_of(node).await;
     }
 
     async fn fitness_of(&self, node: NodeUuid) -> Option<LevelsAnswer> {
@@ -75,7 +76,7 @@ impl Store {
 
     /// Checks that `node` supports the current state level, before it is added as a member.
     pub(super) async fn check_new_holder(&self, node: NodeUuid) -> Result<(), StoreError> {
-        let knows = self.fitness_of(node).await.map(|fit| fit.levels);
+        let knows = self.fitness_of(node).await.map(|capabilities| capabilities.levels);
         let level = self.snapshot().level;
         if knows.is_some_and(|levels| levels.knows(level)) {
             return Ok(());
@@ -87,10 +88,10 @@ impl Store {
     pub(super) async fn until_whole(
         &self,
         node: NodeUuid,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<(), StoreError> {
         while let Err(error) = self.check_whole(node).await {
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return Err(error);
             }
             tokio::time::sleep(ASK_AGAIN).await;
@@ -102,7 +103,7 @@ impl Store {
     /// became a voter and this leader died, the cluster might be unable to elect a new one.
     pub(super) async fn check_whole(&self, node: NodeUuid) -> Result<(), StoreError> {
         match self.fitness_of(node).await {
-            Some(fit) if fit.is_whole => Ok(()),
+            Some(capabilities) if capabilities.is_whole => Ok(()),
             Some(_) => Err(StoreError::NotFit { node, reason: "it does not have the whole log" }),
             None => Err(StoreError::NotFit { node, reason: "it does not answer" }),
         }

@@ -62,14 +62,14 @@ impl Store {
     /// `NotLeader`; `MemberLevel` if the node does not support the current state level; `NotFit` or
     /// `Timeout` if it stops answering or does not catch up in time. The node may have been added
     /// despite the error.
-    pub async fn add_learner(&self, node: NodeUuid, deadline: Duration) -> Result<(), StoreError> {
-        let until = Instant::now() + deadline;
+    pub async fn add_learner(&self, node: NodeUuid, timeout: Duration) -> Result<(), StoreError> {
+        let deadline = Instant::now() + timeout;
         self.check_new_holder(node).await?;
-        let deadline = until.saturating_duration_since(Instant::now());
+        let timeout = deadline.saturating_duration_since(Instant::now());
         let adding = self.inner.raft.add_learner(node, EmptyNode {}, true);
         let catching_up = async {
-            self.change(async { adding.await.map(drop) }, "catching up", deadline).await?;
-            self.until_whole(node, until).await
+            self.change(async { adding.await.map(drop) }, "catching up", timeout).await?;
+            self.until_whole(node, deadline).await
         };
         tokio::select! {
             biased;
@@ -81,10 +81,10 @@ impl Store {
     }
 
     async fn until_silent(&self, node: NodeUuid) {
-        let since = Instant::now();
-        let absence =
-            || self.heard_from(node).map_or(since.elapsed(), |ago| ago.min(since.elapsed()));
-        while absence() < ABSENCE_MAX {
+        let start = Instant::now();
+        let silence =
+            || self.heard_from(node).map_or(start.elapsed(), |ago| ago.min(start.elapsed()));
+        while silence() < ABSENCE_MAX {
             tokio::time::sleep(HEARTBEAT).await;
         }
     }
@@ -98,14 +98,14 @@ impl Store {
     pub async fn change_voters(
         &self,
         voters: BTreeSet<NodeUuid>,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
-        let voted: BTreeSet<NodeUuid> = self.members().voters.into_iter().flatten().collect();
-        for node in voters.difference(&voted) {
+        let old_voters: BTreeSet<NodeUuid> = self.members().voters.into_iter().flatten().collect();
+        for node in voters.difference(&old_voters) {
             self.check_whole(*node).await?;
         }
         let changing = self.inner.raft.change_membership(voters, true);
-        self.change(async { changing.await.map(drop) }, "the change of voters", deadline).await
+        self.change(async { changing.await.map(drop) }, "the change of voters", timeout).await
     }
 
     /// Removes a learner from the membership.
@@ -116,11 +116,11 @@ impl Store {
     pub async fn remove_learner(
         &self,
         node: NodeUuid,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
         let removed = ChangeMembers::RemoveNodes(BTreeSet::from([node]));
         let changing = self.inner.raft.change_membership(removed, true);
-        self.change(async { changing.await.map(drop) }, "the removal of a holder", deadline).await
+        self.change(async { changing.await.map(drop) }, "the removal of a holder", timeout).await
     }
 
     /// Checks that `node` could take over as leader immediately. A transfer cannot be undone, and
@@ -155,9 +155,9 @@ impl Store {
     /// Waits for `node` to answer a message sent after this call. An earlier answer proves nothing,
     /// because the node may have died since.
     async fn until_it_answers(&self, node: NodeUuid) -> Result<(), StoreError> {
-        let since = Instant::now();
-        while self.heard_from(node).is_none_or(|ago| ago >= since.elapsed()) {
-            if since.elapsed() > SILENCE_MAX {
+        let start = Instant::now();
+        while self.heard_from(node).is_none_or(|ago| ago >= start.elapsed()) {
+            if start.elapsed() > SILENCE_MAX {
                 return Err(StoreError::NotFit { node, reason: "it does not answer" });
             }
             tokio::time::sleep(HEARTBEAT / 10).await;
@@ -169,8 +169,8 @@ impl Store {
     fn lag_of(&self, node: NodeUuid) -> Option<u64> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let has = metrics.replication.as_ref()?.get(&node)?.as_ref().map_or(0, |id| id.index);
-        Some(metrics.last_log_index.unwrap_or_default().saturating_sub(has))
+        let matched = metrics.replication.as_ref()?.get(&node)?.as_ref().map_or(0, |id| id.index);
+        Some(metrics.last_log_index.unwrap_or_default().saturating_sub(matched))
     }
 
     /// Transfers leadership to another voter and waits until it is the leader.
@@ -180,7 +180,7 @@ impl Store {
     pub async fn transfer_leadership(
         &self,
         to: NodeUuid,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
         let mut leadership = self.leadership();
         match *leadership.borrow() {
@@ -196,13 +196,16 @@ impl Store {
         // From here on the other members no longer wait for this leader's lease to expire.
         inner.handed_over.store(self.term(), Ordering::Release);
         let trigger = inner.raft.trigger();
-        let handing = inner.context.clone().enter(trigger.transfer_leader(to));
-        handing.await.map_err(|_fatal| inner.stopped())?;
-        let leads = leadership.wait_for(|now| *now == Leadership::Follower { leader: Some(to) });
-        match tokio::time::timeout(deadline, leads).await {
+        let transfer = inner.context.clone().enter(trigger.transfer_leader(to));
+        transfer.await.map_err(|_fatal| inner.stopped())?;
+        let taken_over =
+            leadership.wait_for(|role| *role == Leadership::Follower { leader: Some(to) });
+        match tokio::time::timeout(timeout, taken_over).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(inner.stopped()),
-            Err(_) => Err(StoreError::Timeout { what: "the transfer of leadership", deadline }),
+            Err(_) => {
+                Err(StoreError::Timeout { what: "the transfer of leadership", deadline: timeout })
+            }
         }
     }
 
@@ -210,11 +213,11 @@ impl Store {
         &self,
         change: impl Future<Output = Result<(), RaftError<Config, ClientWriteError<Config>>>>,
         what: &'static str,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
         let changing = self.inner.context.clone().enter(change);
-        let Ok(changed) = tokio::time::timeout(deadline, changing).await else {
-            return Err(StoreError::Timeout { what, deadline });
+        let Ok(changed) = tokio::time::timeout(timeout, changing).await else {
+            return Err(StoreError::Timeout { what, deadline: timeout });
         };
         changed.map_err(|error| match error {
             RaftError::Fatal(_) => self.inner.stopped(),

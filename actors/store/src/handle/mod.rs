@@ -128,7 +128,7 @@ impl Store {
     /// Waits until the store has stopped and returns the reason.
     pub async fn ended(&self) -> LogEnd {
         let mut leadership = self.leadership();
-        drop(leadership.wait_for(|now| *now == Leadership::Stopped).await);
+        drop(leadership.wait_for(|role| *role == Leadership::Stopped).await);
         match self.failure() {
             _ if self.inner.ends.load(Ordering::Acquire) => LogEnd::Told,
             _ if matches!(self.inner.log.halted(), Some(Halt::Outdated { .. })) => LogEnd::Outdated,
@@ -162,10 +162,10 @@ impl Store {
             Err(Refusal::WrongNode { this: inner.node, addressed: request.to })
         } else if let Some(halt) = inner.log.halted() {
             Err(Refusal::Halted(halt.clone()))
-        } else if let Err(refusal) = self.admit(&request).await {
-            Err(refusal)
+        } else if let Err(error) = self.admit(&request).await {
+            Err(error)
         } else {
-            let at = inbound::Receiver {
+            let receiver = inbound::Receiver {
                 raft: &inner.raft,
                 incoming: &inner.incoming,
                 points: &inner.points,
@@ -173,10 +173,10 @@ impl Store {
                 node: &inner.context,
                 stopper: &inner.stopper,
             };
-            inner.context.clone().enter(inbound::handle(&at, request.call)).await
+            inner.context.clone().enter(inbound::handle(&receiver, request.call)).await
         };
-        let answer = answer.unwrap_or_else(|refusal| {
-            let reason = ErrorChain(&refusal).to_string();
+        let answer = answer.unwrap_or_else(|error| {
+            let reason = ErrorChain(&error).to_string();
             tracing::debug!(from = %request.from, reason, "refused a request");
             RaftAnswer::Refused { reason }
         });

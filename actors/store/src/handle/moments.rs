@@ -36,13 +36,13 @@ pub type CommitWatcher = Arc<dyn Fn(CommitMoment, &Command) + Send + Sync>;
 
 impl Store {
     /// Registers the commit hook. Later calls are ignored.
-    pub fn watch_commits(&self, watcher: CommitWatcher) {
-        drop(self.inner.commit_watcher.set(watcher));
+    pub fn watch_commits(&self, hook: CommitWatcher) {
+        drop(self.inner.commit_watcher.set(hook));
     }
 
-    pub(super) fn at_commit(&self, moment: CommitMoment, command: &Command) {
-        if let Some(watcher) = self.inner.commit_watcher.get() {
-            watcher(moment, command);
+    pub(super) fn at_commit(&self, failpoint: CommitMoment, command: &Command) {
+        if let Some(hook) = self.inner.commit_watcher.get() {
+            hook(failpoint, command);
         }
     }
 }

@@ -53,8 +53,8 @@ impl Store {
         }
         if !self.is_initialised() {
             let members = std::collections::BTreeMap::from([(inner.node, EmptyNode {})]);
-            let made = inner.context.clone().enter(inner.raft.initialize(members)).await;
-            made.map_err(|error| match error {
+            let initialized = inner.context.clone().enter(inner.raft.initialize(members)).await;
+            initialized.map_err(|error| match error {
                 RaftError::APIError(InitializeError::NotAllowed(_)) => {
                     StoreError::AlreadyInitialised
                 }
@@ -78,14 +78,14 @@ impl Store {
     /// # Errors
     /// [`StoreError::Propose`] if this node is not the leader or the entry is not committed in
     /// time.
-    pub async fn take_over(&self, deadline: Duration) -> Result<ReignId, StoreError> {
+    pub async fn take_over(&self, timeout: Duration) -> Result<ReignId, StoreError> {
         let command = Command::TakeOver { node: self.inner.node };
         let committed = self
-            .propose(command, deadline)
+            .propose(command, timeout)
             .await
             .map_err(|source| StoreError::Propose { what: "the takeover", source })?;
         match committed.applied {
-            Applied::Reign(reign) => Ok(reign),
+            Applied::Reign(term) => Ok(term),
             Applied::Refused(fault) => Err(StoreError::Refused(fault)),
             Applied::Done | Applied::Jobs(_) => {
                 let text = "a takeover was answered with something other than a reign";
@@ -105,29 +105,29 @@ impl Store {
     pub async fn propose(
         &self,
         command: Command,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Committed, ProposeError> {
-        let until = Instant::now() + deadline;
+        let deadline = Instant::now() + timeout;
         let mut entry = Entry { at: (self.inner.clock)(), command };
         let permitted = self.snapshot().check_level(&entry.command);
         permitted.map_err(ProposeError::NotPermitted)?;
         self.at_commit(CommitMoment::Before, &entry.command);
         loop {
-            let (outcome, back) = self.inner.offer(entry, until, deadline).await;
+            let (outcome, attempted) = self.inner.offer(entry, deadline, timeout).await;
             match outcome {
                 Ok(committed) => {
-                    self.at_commit(CommitMoment::After, &back.command);
+                    self.at_commit(CommitMoment::After, &attempted.command);
                     return Ok(committed);
                 }
                 Err(Offer::Failed(error)) => return Err(error),
                 Err(Offer::NotYet)
-                    if !self.is_initialised() || Instant::now() + PROPOSE_RETRY >= until =>
+                    if !self.is_initialised() || Instant::now() + PROPOSE_RETRY >= deadline =>
                 {
                     return Err(ProposeError::NotLeader { leader: None });
                 }
                 Err(Offer::NotYet) => {
                     tokio::time::sleep(PROPOSE_RETRY).await;
-                    entry = Arc::unwrap_or_clone(back);
+                    entry = Arc::unwrap_or_clone(attempted);
                 }
             }
         }
@@ -138,18 +138,18 @@ impl Inner {
     async fn offer(
         &self,
         entry: Entry,
-        until: Instant,
-        deadline: Duration,
+        deadline: Instant,
+        timeout: Duration,
     ) -> (Result<Committed, Offer>, Arc<Entry>) {
-        let order = self.order.lock().await;
+        let guard = self.order.lock().await;
         let entry = Arc::new(Entry { at: self.log.stamp((self.clock)()), ..entry });
         let sent = self.send(&entry).await;
-        drop(order);
-        let answered = match sent {
-            Ok(answered) => answered,
+        drop(guard);
+        let reply = match sent {
+            Ok(reply) => reply,
             Err(error) => return (Err(Offer::Failed(error)), entry),
         };
-        let outcome = match tokio::time::timeout_at(until, answered).await {
+        let outcome = match tokio::time::timeout_at(deadline, reply).await {
             Ok(Ok(Ok(response))) => match response.data.0 {
                 Some(applied) => {
                     Ok(Committed { revision: Revision(response.log_id.index), applied })
@@ -158,7 +158,7 @@ impl Inner {
             },
             Ok(Ok(Err(error))) => Err(self.judge(error)),
             Ok(Err(_)) => Err(Offer::Failed(self.propose_stopped())),
-            Err(_) => Err(Offer::Failed(ProposeError::Timeout { deadline })),
+            Err(_) => Err(Offer::Failed(ProposeError::Timeout { deadline: timeout })),
         };
         (outcome, entry)
     }
@@ -176,10 +176,10 @@ impl Inner {
             return Err(self.propose_stopped());
         }
         let proposal = Proposal { entry: entry.clone(), encoded };
-        let (responder, _committed, answered) = ProgressResponder::new();
+        let (responder, _committed, reply) = ProgressResponder::new();
         let sending = self.raft.client_write_ff(proposal, Some(responder));
         self.context.clone().enter(sending).await.map_err(|_fatal| self.propose_stopped())?;
-        Ok(answered)
+        Ok(reply)
     }
 
     fn judge(&self, error: ClientWriteError<Config>) -> Offer {

@@ -84,11 +84,11 @@ impl Store {
     pub async fn wait_for(
         &self,
         revision: Revision,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Result<Snapshot, StoreError> {
-        let mut seen = self.revision_watch();
-        let reached = seen.wait_for(|at| *at >= revision);
-        match tokio::time::timeout(deadline, reached).await {
+        let mut revisions = self.revision_watch();
+        let reached = revisions.wait_for(|current| *current >= revision);
+        match tokio::time::timeout(timeout, reached).await {
             Ok(Ok(_)) => self.believed(),
             Ok(Err(_)) => Err(self.inner.stopped()),
             Err(_) => {
@@ -130,7 +130,7 @@ impl Store {
         read: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, StoreError> {
         match self.inner.context.blocking(read).await {
-            Ok(found) => found.map_err(StoreError::History),
+            Ok(result) => result.map_err(StoreError::History),
             Err(_) => Err(self.inner.stopped()),
         }
     }
@@ -172,13 +172,13 @@ impl Store {
     ///
     /// # Errors
     /// `NotLeader`; `NoQuorum` or `Timeout` if no quorum confirms the leader in time.
-    pub async fn read_index(&self, deadline: Duration) -> Result<Snapshot, StoreError> {
-        let until = Instant::now() + deadline;
+    pub async fn read_index(&self, timeout: Duration) -> Result<Snapshot, StoreError> {
+        let deadline = Instant::now() + timeout;
         loop {
-            let asking = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-            let asking = self.inner.context.clone().enter(asking);
-            let Ok(answer) = tokio::time::timeout_at(until, asking).await else {
-                return Err(StoreError::Timeout { what: "the read barrier", deadline });
+            let barrier = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            let barrier = self.inner.context.clone().enter(barrier);
+            let Ok(answer) = tokio::time::timeout_at(deadline, barrier).await else {
+                return Err(StoreError::Timeout { what: "the read barrier", deadline: timeout });
             };
             match answer {
                 Ok(_) => return self.believed(),
@@ -188,7 +188,7 @@ impl Store {
                 }
                 Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                     let other = to.leader_id.filter(|leader| *leader != self.inner.node);
-                    if other.is_some() || !self.is_initialised() || Instant::now() >= until {
+                    if other.is_some() || !self.is_initialised() || Instant::now() >= deadline {
                         return Err(Inner::elsewhere(other));
                     }
                     tokio::time::sleep(PROPOSE_RETRY).await;

@@ -41,8 +41,10 @@ impl History {
     /// The newest damaged segment that is sealed and can therefore be fetched.
     pub(super) fn damaged(&self) -> Option<Summary> {
         let inner = self.inner();
-        let mut firsts = inner.damaged.keys().rev();
-        firsts.find_map(|first| inner.segments.get(first).filter(|found| found.is_sealed).cloned())
+        let mut positions = inner.damaged.keys().rev();
+        positions.find_map(|first| {
+            inner.segments.get(first).filter(|summary| summary.is_sealed).cloned()
+        })
     }
 
     /// Records that no other member could provide a damaged segment.
@@ -58,8 +60,8 @@ impl History {
 
     /// Replaces a damaged segment with records from another member. Blocks.
     pub(super) fn replace(&self, damaged: &Summary, records: &[Bytes]) -> Result<(), FillError> {
-        let (whole, bytes) = sealed_segment(damaged.before.clone(), records)?;
-        if whole.after != damaged.after {
+        let (rebuilt, bytes) = sealed_segment(damaged.before.clone(), records)?;
+        if rebuilt.after != damaged.after {
             return Err(FillError::Wrong(Mismatch::NotTheOriginal));
         }
         let name = file_name(damaged.before.count);
@@ -69,7 +71,7 @@ impl History {
         inner.damaged.remove(&damaged.before.count);
         // If the segment has expired in the meantime, its file is removed again below.
         if let Some(segment) = inner.segments.get_mut(&damaged.before.count) {
-            *segment = whole;
+            *segment = rebuilt;
             tracing::info!(segment = name, "a damaged segment of the history was replaced");
             return Ok(());
         }
@@ -104,9 +106,9 @@ impl Pieces {
     /// Adds a chunk that starts at `begin` and ends at [`Pieces::wanted`]. Records that precede the
     /// segment are dropped.
     pub(super) fn take(&mut self, begin: HistoryHead, records: &[Bytes]) {
-        let foreign = self.from.saturating_sub(begin.count);
-        let own = records.iter().skip(usize::try_from(foreign).unwrap_or(usize::MAX));
-        self.records.extend(own.rev().cloned());
+        let n_preceding = self.from.saturating_sub(begin.count);
+        let in_segment = records.iter().skip(usize::try_from(n_preceding).unwrap_or(usize::MAX));
+        self.records.extend(in_segment.rev().cloned());
         self.until = begin;
     }
 

@@ -63,14 +63,14 @@ impl Fetcher {
                 self.history.gap.notified().await;
                 continue;
             }
-            let mut gained = false;
+            let mut progressed = false;
             if let Some(gap) = gap {
-                gained |= self.fetch(&gap).await;
+                progressed |= self.fetch(&gap).await;
             }
             if let Some(damaged) = damaged {
-                gained |= self.replace(&damaged).await;
+                progressed |= self.replace(&damaged).await;
             }
-            if !gained {
+            if !progressed {
                 tokio::time::sleep(HISTORY_FETCH_RETRY).await;
             }
         }
@@ -79,7 +79,12 @@ impl Fetcher {
     fn others(&self) -> Vec<NodeUuid> {
         let metrics = self.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
-        members.membership().nodes().map(|(n, _)| *n).filter(|n| *n != self.this).collect()
+        members
+            .membership()
+            .nodes()
+            .map(|(node, _)| *node)
+            .filter(|node| *node != self.this)
+            .collect()
     }
 
     /// Requests the records before position `before`. `None` if the member does not answer.
@@ -97,17 +102,18 @@ impl Fetcher {
     async fn fetch(&self, gap: &Gap) -> bool {
         let others = self.others();
         let mut n_without = 0;
-        for to in &others {
-            let Some(answer) = self.ask(*to, gap.until.count).await else { continue };
+        for peer in &others {
+            let Some(answer) = self.ask(*peer, gap.until.count).await else { continue };
             if answer.records.is_empty() {
-                n_without += usize::from(answer.lowest.is_some_and(|at| at >= gap.until.count));
+                n_without +=
+                    usize::from(answer.lowest.is_some_and(|lowest| lowest >= gap.until.count));
                 continue;
             }
             let history = self.history.clone();
-            let wanted = gap.clone();
-            match self.node.blocking(move || history.fill(&wanted, &answer)).await {
+            let requested = gap.clone();
+            match self.node.blocking(move || history.fill(&requested, &answer)).await {
                 Ok(Ok(())) => return true,
-                Ok(Err(error)) => not_taken(*to, &error),
+                Ok(Err(error)) => not_taken(*peer, &error),
                 // The store is stopping.
                 Err(_) => return false,
             }
@@ -122,13 +128,13 @@ impl Fetcher {
 
     /// Asks each member in turn for a damaged segment. Returns whether the segment was replaced.
     async fn replace(&self, damaged: &Summary) -> bool {
-        for to in self.others() {
-            let Some(records) = self.whole(to, damaged).await else { continue };
+        for peer in self.others() {
+            let Some(records) = self.whole(peer, damaged).await else { continue };
             let history = self.history.clone();
-            let at = damaged.clone();
-            match self.node.blocking(move || history.replace(&at, &records)).await {
+            let summary = damaged.clone();
+            match self.node.blocking(move || history.replace(&summary, &records)).await {
                 Ok(Ok(())) => return true,
-                Ok(Err(error)) => not_taken(to, &error),
+                Ok(Err(error)) => not_taken(peer, &error),
                 // The store is stopping.
                 Err(_) => return false,
             }
@@ -139,20 +145,20 @@ impl Fetcher {
 
     /// Fetches all records of a segment from one member, verifying the hash chain of each chunk.
     async fn whole(&self, from: NodeUuid, damaged: &Summary) -> Option<Vec<Bytes>> {
-        let mut pieces = Pieces::of(damaged);
-        while let Some(wanted) = pieces.wanted() {
-            let answer = self.ask(from, wanted.count).await?;
+        let mut assembler = Pieces::of(damaged);
+        while let Some(end) = assembler.wanted() {
+            let answer = self.ask(from, end.count).await?;
             if answer.records.is_empty() {
                 return None;
             }
-            if let Err(error) = check_chain(&answer, wanted) {
+            if let Err(error) = check_chain(&answer, end) {
                 not_taken(from, &error);
                 return None;
             }
             let begin = HistoryHead { count: answer.first, chain: answer.chain };
-            pieces.take(begin, &answer.records);
+            assembler.take(begin, &answer.records);
         }
-        Some(pieces.into_records())
+        Some(assembler.into_records())
     }
 }
 

@@ -88,12 +88,12 @@ impl History {
     /// Queues the records that an entry emitted. Returns whether the caller should flush.
     pub(crate) fn push(&self, emitted: Vec<Emitted>) -> bool {
         let mut inner = self.inner();
-        for one in emitted {
+        for item in emitted {
             let next = inner.durable.count + inner.pending.len() as u64;
             // Entries replayed after a restart emit records that are already stored.
-            if one.record.position == next {
-                inner.pending_bytes += one.encoded.len();
-                inner.pending.push_back(one);
+            if item.record.position == next {
+                inner.pending_bytes += item.encoded.len();
+                inner.pending.push_back(item);
             }
         }
         inner.pending_bytes >= HISTORY_FLUSH_BYTES
@@ -107,17 +107,17 @@ impl History {
 
     fn flush_locked(&self) -> Result<(), DiskError> {
         loop {
-            let Some(work) = self.inner().next_work()? else { return Ok(()) };
-            let written = self.files.append(&work.name, work.len, &work.bytes);
-            written.map_err(|e| DiskError::io("append to", &work.name, e))?;
-            let is_full = work.is_full;
+            let Some(append) = self.inner().next_work()? else { return Ok(()) };
+            let written = self.files.append(&append.name, append.len, &append.bytes);
+            written.map_err(|e| DiskError::io("append to", &append.name, e))?;
+            let is_full = append.is_full;
             {
                 let mut inner = self.inner();
-                for flushed in inner.pending.drain(..work.n_records).collect::<Vec<_>>() {
+                for flushed in inner.pending.drain(..append.n_records).collect::<Vec<_>>() {
                     inner.pending_bytes -= flushed.encoded.len();
                 }
-                inner.durable = work.summary.after.clone();
-                inner.segments.insert(work.summary.before.count, work.summary);
+                inner.durable = append.summary.after.clone();
+                inner.segments.insert(append.summary.before.count, append.summary);
             }
             // Seal only after the records are durable. Otherwise a torn append could leave a seal
             // after records that never reached the disk.
@@ -148,7 +148,10 @@ impl History {
     /// Seals the last segment if it is still open.
     fn seal_tail(&self) -> Result<(), DiskError> {
         let tail = self.inner().tail().cloned();
-        tail.map_or(Ok(()), |tail| self.seal(tail))
+        match tail {
+            Some(tail) => self.seal(tail),
+            None => Ok(()),
+        }
     }
 
     fn seal(&self, mut summary: Summary) -> Result<(), DiskError> {
@@ -202,9 +205,9 @@ impl Inner {
         let is_full = |summary: &Summary, bytes: &[u8]| {
             summary.count() >= SEGMENT_RECORDS || len + bytes.len() as u64 >= SEGMENT_BYTES_MAX
         };
-        for one in &self.pending {
-            push_record(&mut bytes, one.record.position, &one.encoded);
-            summary.add(&one.record, &one.encoded);
+        for item in &self.pending {
+            push_record(&mut bytes, item.record.position, &item.encoded);
+            summary.add(&item.record, &item.encoded);
             n_records += 1;
             if is_full(&summary, &bytes) || bytes.len() >= HISTORY_FLUSH_BYTES {
                 break;
@@ -223,9 +226,9 @@ impl Inner {
         let (first, oldest) = self.segments.first_key_value()?;
         let is_needed =
             oldest.changes > 0 && self.n_changes() - oldest.changes < HISTORY_CHANGES_KEPT;
-        let goes =
+        let is_expired =
             n_records > HISTORY_RECORDS_MAX || (is_too_old(oldest.newest, newest) && !is_needed);
-        if self.segments.len() < 2 || !goes {
+        if self.segments.len() < 2 || !is_expired {
             return None;
         }
         let first = *first;
@@ -258,6 +261,6 @@ impl Inner {
     }
 }
 
-fn is_too_old(made: Timestamp, now: Timestamp) -> bool {
-    u128::from(now.micros_since(made)) > HISTORY_KEPT.as_micros()
+fn is_too_old(created: Timestamp, now: Timestamp) -> bool {
+    u128::from(now.micros_since(created)) > HISTORY_KEPT.as_micros()
 }

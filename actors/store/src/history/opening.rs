@@ -22,7 +22,7 @@ impl History {
     /// Records after it may be torn, and will be emitted again.
     pub(crate) fn open(
         files: Box<dyn HistoryFiles>,
-        kept: &HistoryHead,
+        snapshot_head: &HistoryHead,
     ) -> Result<Self, DiskError> {
         let mut segments = BTreeMap::new();
         let mut end: Option<HistoryHead> = None;
@@ -31,14 +31,16 @@ impl History {
             let Some(first) = position_in(&name) else {
                 return Err(DiskError::corrupt("the history", format!("{name} is not a segment")));
             };
-            let Some(summary) = open_segment(files.as_ref(), first, len, kept)? else { continue };
-            check_follows(end.as_ref(), &summary, kept)?;
+            let Some(summary) = open_segment(files.as_ref(), first, len, snapshot_head)? else {
+                continue;
+            };
+            check_follows(end.as_ref(), &summary, snapshot_head)?;
             end = Some(summary.after.clone());
             segments.insert(first, summary);
         }
         let durable = end.unwrap_or_default();
-        if durable.count == kept.count && durable.chain != kept.chain {
-            let detail = format!("its {} records do not match the snapshot", kept.count);
+        if durable.count == snapshot_head.count && durable.chain != snapshot_head.chain {
+            let detail = format!("its {} records do not match the snapshot", snapshot_head.count);
             return Err(DiskError::corrupt("the history", detail));
         }
         let inner = Inner {
@@ -52,7 +54,7 @@ impl History {
         let history =
             Self { files, inner: Mutex::new(inner), writing: Mutex::new(()), gap: Notify::new() };
         history.seal_full()?;
-        history.skip_to(kept)?;
+        history.skip_to(snapshot_head)?;
         if history.inner().gap().is_some() {
             history.gap.notify_one();
         }
@@ -67,7 +69,10 @@ impl History {
             let unsealed = inner.segments.values().filter(|summary| !summary.is_sealed);
             unsealed.filter(|summary| Some(summary.before.count) != last).cloned().collect()
         };
-        open.into_iter().try_for_each(|summary| self.seal(summary))
+        for summary in open {
+            self.seal(summary)?;
+        }
+        Ok(())
     }
 }
 
@@ -76,16 +81,17 @@ impl History {
 fn check_follows(
     end: Option<&HistoryHead>,
     summary: &Summary,
-    kept: &HistoryHead,
+    snapshot_head: &HistoryHead,
 ) -> Result<(), DiskError> {
-    let (first, Some(end)) = (summary.before.count, end) else { return Ok(()) };
+    let first = summary.before.count;
+    let Some(end) = end else { return Ok(()) };
     if first < end.count {
         return Err(corrupt(first, format!("the one before it ends at {}", end.count)));
     }
     if first == end.count && summary.before.chain != end.chain {
         return Err(corrupt(first, "it does not continue the one before it"));
     }
-    if first > end.count && first > kept.count {
+    if first > end.count && first > snapshot_head.count {
         return Err(corrupt(first, format!("records from {} on are missing", end.count)));
     }
     Ok(())
@@ -96,25 +102,25 @@ fn open_segment(
     files: &dyn HistoryFiles,
     first: u64,
     len: u64,
-    kept: &HistoryHead,
+    snapshot_head: &HistoryHead,
 ) -> Result<Option<Summary>, DiskError> {
     let name = file_name(first);
     if let Some(summary) = read_seal(files, first, len)? {
         return Ok(Some(summary));
     }
     let bytes = read(files, &name, 0, len)?;
-    let scanned = scan(first, &bytes, kept);
+    let scanned = scan(first, &bytes, snapshot_head);
     match scanned {
         Ok(summary) => {
             if summary.len < len {
                 tracing::warn!(segment = name, at = summary.len, "truncated an incomplete record");
-                let cut = files.append(&name, summary.len, &[]);
-                cut.map_err(|e| DiskError::io("repair", &name, e))?;
+                let truncated = files.append(&name, summary.len, &[]);
+                truncated.map_err(|e| DiskError::io("repair", &name, e))?;
             }
             Ok(Some(summary))
         }
         // Not even the header reached the disk, and the snapshot counts none of the records.
-        Err(DiskError::Corrupt { .. }) if first >= kept.count => {
+        Err(DiskError::Corrupt { .. }) if first >= snapshot_head.count => {
             tracing::warn!(segment = name, "removed an incomplete segment");
             files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
             Ok(None)
@@ -150,12 +156,12 @@ fn read_seal(files: &dyn HistoryFiles, first: u64, len: u64) -> Result<Option<Su
 }
 
 /// Scans an unsealed segment. Records after those that the snapshot counts may be torn.
-fn scan(first: u64, bytes: &[u8], kept: &HistoryHead) -> Result<Summary, DiskError> {
+fn scan(first: u64, bytes: &[u8], snapshot_head: &HistoryHead) -> Result<Summary, DiskError> {
     let mut frames = Frames::begin(first, bytes)?;
     let mut summary = Summary::empty(frames.head()?, frames.at() as u64);
     loop {
         let position = summary.after.count;
-        if position == kept.count && summary.after.chain != kept.chain {
+        if position == snapshot_head.count && summary.after.chain != snapshot_head.chain {
             return Err(corrupt(
                 first,
                 format!("record {position}: its chain does not match the state"),
@@ -171,7 +177,7 @@ fn scan(first: u64, bytes: &[u8], kept: &HistoryHead) -> Result<Summary, DiskErr
             }
             // An intact seal would have been found by `read_seal`.
             Ok(Found::Seal | Found::End) => return Ok(summary),
-            Err(_) if position >= kept.count => return Ok(summary),
+            Err(_) if position >= snapshot_head.count => return Ok(summary),
             Err(error) => return Err(error),
         }
     }

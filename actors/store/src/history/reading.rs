@@ -83,8 +83,8 @@ impl History {
     pub(crate) fn find(&self, job: JobId) -> Result<Archived, DiskError> {
         let (segments, has_gap) = {
             let inner = self.inner();
-            let mut waiting = inner.pending.iter().rev().filter_map(|one| one.record.job());
-            if let Some(found) = waiting.find(|record| record.id == job) {
+            let mut pending = inner.pending.iter().rev().filter_map(|item| item.record.job());
+            if let Some(found) = pending.find(|record| record.id == job) {
                 return Ok(Archived::Found(Box::new(found.clone())));
             }
             let may_hold = |summary: &&Summary| {
@@ -94,9 +94,9 @@ impl History {
                 inner.segments.values().rev().filter(may_hold).cloned().collect();
             (segments, inner.gap().is_some())
         };
-        let mut unread = Unread { being_fetched: has_gap, damaged: Vec::new() };
+        let mut skipped = Unread { being_fetched: has_gap, damaged: Vec::new() };
         for summary in segments {
-            let Some(records) = self.records_or(&summary, &mut unread) else { continue };
+            let Some(records) = self.records_or(&summary, &mut skipped) else { continue };
             for position in records.positions().rev() {
                 let record = records.get(position)?;
                 if let Some(found) = record.job().filter(|found| found.id == job) {
@@ -104,9 +104,9 @@ impl History {
                 }
             }
         }
-        match unread.damaged.into_iter().next() {
+        match skipped.damaged.into_iter().next() {
             Some(error) => Err(error),
-            None if unread.being_fetched => Ok(Archived::BeingFetched),
+            None if skipped.being_fetched => Ok(Archived::BeingFetched),
             None => Ok(Archived::Unknown),
         }
     }
@@ -115,17 +115,17 @@ impl History {
     pub(crate) fn newest_jobs(&self, max: usize) -> Result<ArchivedJobs, DiskError> {
         let (mut jobs, segments, being_fetched) = {
             let inner = self.inner();
-            let waiting = inner.pending.iter().rev().filter_map(|one| one.record.job().cloned());
-            let jobs: Vec<JobRecord> = waiting.take(max).collect();
+            let pending = inner.pending.iter().rev().filter_map(|item| item.record.job().cloned());
+            let jobs: Vec<JobRecord> = pending.take(max).collect();
             let segments: Vec<Summary> = inner.segments.values().rev().cloned().collect();
             (jobs, segments, inner.gap().is_some())
         };
-        let mut unread = Unread { being_fetched, damaged: Vec::new() };
+        let mut skipped = Unread { being_fetched, damaged: Vec::new() };
         for summary in segments {
             if jobs.len() >= max {
                 break;
             }
-            let Some(records) = self.records_or(&summary, &mut unread) else { continue };
+            let Some(records) = self.records_or(&summary, &mut skipped) else { continue };
             for position in records.positions().rev() {
                 if jobs.len() < max
                     && let Some(job) = records.get(position)?.job()
@@ -134,19 +134,19 @@ impl History {
                 }
             }
         }
-        let damaged = unread.damaged.iter().map(|error| ErrorChain(error).to_string()).collect();
-        Ok(ArchivedJobs { jobs, being_fetched: unread.being_fetched, damaged })
+        let damaged = skipped.damaged.iter().map(|error| ErrorChain(error).to_string()).collect();
+        Ok(ArchivedJobs { jobs, being_fetched: skipped.being_fetched, damaged })
     }
 
     /// Returns a page with the newest records in `lowest..before`. Blocks.
     pub(crate) fn earlier(&self, lowest: u64, before: u64) -> Result<Earlier, DiskError> {
         let summary = {
             let inner = self.inner();
-            let waiting = inner.pending.iter().rev().map(|one| &one.record);
-            let waiting = waiting.filter(|record| (lowest..before).contains(&record.position));
-            let waiting: Vec<_> = waiting.take(SEGMENT_RECORDS as usize).cloned().collect();
-            if !waiting.is_empty() {
-                return Ok(Earlier::Records(waiting));
+            let pending = inner.pending.iter().rev().map(|item| &item.record);
+            let pending = pending.filter(|record| (lowest..before).contains(&record.position));
+            let pending: Vec<_> = pending.take(SEGMENT_RECORDS as usize).cloned().collect();
+            if !pending.is_empty() {
+                return Ok(Earlier::Records(pending));
             }
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
             match below.filter(|summary| before > lowest && summary.holds(before - 1)) {
@@ -164,7 +164,10 @@ impl History {
             Err(error) => return Err(error),
         };
         let positions = (lowest.max(records.first)..before).rev();
-        positions.map(|at| records.get(at)).collect::<Result<_, _>>().map(Earlier::Records)
+        positions
+            .map(|position| records.get(position))
+            .collect::<Result<_, _>>()
+            .map(Earlier::Records)
     }
 
     /// Returns a chunk for another replica: records of one segment that end at `before`. Blocks.
@@ -172,7 +175,7 @@ impl History {
         let (summary, lowest) = {
             let inner = self.inner();
             let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
-            let summary = below.filter(|s| before > 0 && s.holds(before - 1)).cloned();
+            let summary = below.filter(|summary| before > 0 && summary.holds(before - 1)).cloned();
             // A replica with a gap cannot tell where the history begins.
             let lowest = inner.gap().is_none().then(|| {
                 let first = inner.segments.first_key_value().map(|(first, _)| *first);
@@ -180,12 +183,12 @@ impl History {
             });
             (summary, lowest.filter(|_| inner.durable.count >= before))
         };
-        let none = HistoryAnswer { first: before, chain: String::new(), records: vec![], lowest };
-        let Some(summary) = summary else { return Ok(none) };
+        let empty = HistoryAnswer { first: before, chain: String::new(), records: vec![], lowest };
+        let Some(summary) = summary else { return Ok(empty) };
         let records = self.records(&summary).inspect_err(|error| {
             self.note_damage(&summary, error);
         })?;
-        let Some(records) = records else { return Ok(none) };
+        let Some(records) = records else { return Ok(empty) };
         let mut first = before;
         let mut n_bytes = 0;
         while first > records.first && n_bytes < HISTORY_CHUNK_BYTES {
@@ -195,16 +198,17 @@ impl History {
         let start = summary.before.clone();
         let head = (start.count..first)
             .fold(start, |head: HistoryHead, position| head.after(records.encoded(position)));
-        let copied = (first..before).map(|at| Bytes::copy_from_slice(records.encoded(at)));
+        let copied =
+            (first..before).map(|position| Bytes::copy_from_slice(records.encoded(position)));
         Ok(HistoryAnswer { first, chain: head.chain, records: copied.collect(), lowest })
     }
 
     /// Reads a segment, or records in `skipped` why it is unreadable.
-    fn records_or(&self, summary: &Summary, unread: &mut Unread) -> Option<Records> {
+    fn records_or(&self, summary: &Summary, skipped: &mut Unread) -> Option<Records> {
         match self.records(summary) {
             Ok(records) => return records,
-            Err(error) if self.note_damage(summary, &error) => unread.being_fetched = true,
-            Err(error) => unread.damaged.push(error),
+            Err(error) if self.note_damage(summary, &error) => skipped.being_fetched = true,
+            Err(error) => skipped.damaged.push(error),
         }
         None
     }

@@ -60,11 +60,11 @@ fn encoded<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>, DiskError> {
 
 /// Encodes the start of a segment: magic, version and header frame.
 pub(super) fn head_bytes(head: &HistoryHead) -> Result<Vec<u8>, DiskError> {
-    let form = SegmentHead { first: head.count, chain: head.chain.clone() };
+    let header = SegmentHead { first: head.count, chain: head.chain.clone() };
     let mut bytes = Vec::new();
     bytes.extend(MAGIC);
     bytes.extend(HISTORY_VERSION.to_be_bytes());
-    frame(&mut bytes, HEAD, form.first, &encoded("a segment's head", &form)?);
+    frame(&mut bytes, HEAD, header.first, &encoded("a segment's head", &header)?);
     Ok(bytes)
 }
 
@@ -117,7 +117,7 @@ impl Summary {
 
     /// Encodes the seal and the trailer.
     pub(super) fn seal_bytes(&self) -> Result<Vec<u8>, DiskError> {
-        let form = SegmentSeal {
+        let seal = SegmentSeal {
             count: self.count(),
             chain: self.after.chain.clone(),
             newest: self.newest,
@@ -125,7 +125,7 @@ impl Summary {
             changes: self.changes,
         };
         let mut bytes = Vec::new();
-        frame(&mut bytes, SEAL, self.after.count, &encoded("a segment's seal", &form)?);
+        frame(&mut bytes, SEAL, self.after.count, &encoded("a segment's seal", &seal)?);
         let length = u32::try_from(bytes.len()).expect("a seal is small");
         bytes.extend(length.to_be_bytes());
         bytes.extend(END_MAGIC);
@@ -169,13 +169,13 @@ pub(super) fn summary_of(
 ) -> Result<Summary, DiskError> {
     let mut frames = Frames::begin(first, head)?;
     let head = frames.head()?;
-    let form = seal_form(first, seal)?;
+    let seal = seal_form(first, seal)?;
     Ok(Summary {
-        after: HistoryHead { count: first + form.count, chain: form.chain },
+        after: HistoryHead { count: first + seal.count, chain: seal.chain },
         before: head,
-        newest: form.newest,
-        jobs: form.jobs,
-        changes: form.changes,
+        newest: seal.newest,
+        jobs: seal.jobs,
+        changes: seal.changes,
         is_sealed: true,
         len,
     })
@@ -183,12 +183,12 @@ pub(super) fn summary_of(
 
 fn seal_form(first: u64, bytes: &[u8]) -> Result<SegmentSeal, DiskError> {
     let frame = next_frame(bytes, 0).map_err(|detail| corrupt(first, format!("seal: {detail}")))?;
-    let form: SegmentSeal = gantry_wire::decode(&bytes[frame.content.clone()])
+    let seal: SegmentSeal = gantry_wire::decode(&bytes[frame.content.clone()])
         .map_err(|e| corrupt(first, format!("seal: {e}")))?;
-    if frame.kind != SEAL || !frame.sums_to(bytes, first + form.count) {
+    if frame.kind != SEAL || !frame.sums_to(bytes, first + seal.count) {
         return Err(corrupt(first, "its seal does not match its checksum"));
     }
-    Ok(form)
+    Ok(seal)
 }
 
 struct Frame {
@@ -276,13 +276,13 @@ impl<'a> Frames<'a> {
         if frame.kind != HEAD || !frame.sums_to(self.bytes, first) {
             return Err(corrupt(first, "its head does not match its checksum"));
         }
-        let form: SegmentHead = gantry_wire::decode(&self.bytes[frame.content.clone()])
+        let header: SegmentHead = gantry_wire::decode(&self.bytes[frame.content.clone()])
             .map_err(|e| corrupt(first, e.to_string()))?;
-        if form.first != first {
-            return Err(corrupt(first, format!("its head says {}", form.first)));
+        if header.first != first {
+            return Err(corrupt(first, format!("its head says {}", header.first)));
         }
         self.at = frame.content.end;
-        Ok(HistoryHead { count: first, chain: form.chain })
+        Ok(HistoryHead { count: first, chain: header.chain })
     }
 
     /// Reads the next frame, which must be the record at `position` or the seal.

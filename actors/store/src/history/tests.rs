@@ -51,7 +51,7 @@ impl Source {
     }
 
     fn head_at(&self, count: u64) -> HistoryHead {
-        let encoded = self.all[..count as usize].iter().map(|one| &one.encoded);
+        let encoded = self.all[..count as usize].iter().map(|item| &item.encoded);
         encoded.fold(HistoryHead::default(), |head, encoded| head.after(encoded))
     }
 
@@ -60,8 +60,8 @@ impl Source {
     }
 }
 
-fn open(disk: &FaultyDisk, kept: &HistoryHead) -> Result<History, DiskError> {
-    History::open(disk.open_history().expect("the medium works"), kept)
+fn open(disk: &FaultyDisk, snapshot_head: &HistoryHead) -> Result<History, DiskError> {
+    History::open(disk.open_history().expect("the medium works"), snapshot_head)
 }
 
 fn filled(disk: &FaultyDisk, source: &Source) -> History {
@@ -86,7 +86,7 @@ fn check_whole(history: &History, source: &Source) {
 }
 
 #[test]
-fn a_crash_at_any_append_loses_and_doubles_nothing() {
+fn crash_at_any_append_neither_loses_nor_duplicates_records() {
     let n_records = 2 * SEGMENT_RECORDS + 40;
     let source = Source::with(n_records);
     let step = SEGMENT_RECORDS as usize / 3;
@@ -95,20 +95,20 @@ fn a_crash_at_any_append_loses_and_doubles_nothing() {
             let disk = FaultyDisk::in_memory();
             disk.crash_at_append(n_before, torn_by);
             let history = open(&disk, &HistoryHead::default()).expect("opens");
-            let mut kept = 0;
+            let mut n_flushed = 0;
             let mut crashed = false;
-            for some in source.all.chunks(step) {
-                history.push(some.to_vec());
+            for batch in source.all.chunks(step) {
+                history.push(batch.to_vec());
                 if history.flush().is_err() {
                     crashed = true;
                     break;
                 }
-                kept += some.len() as u64;
+                n_flushed += batch.len() as u64;
             }
             drop(history);
             // The entries after the last snapshot are replayed.
-            let history = open(&disk, &source.head_at(kept)).expect("repairs what is torn");
-            history.push(source.from(kept));
+            let history = open(&disk, &source.head_at(n_flushed)).expect("repairs what is torn");
+            history.push(source.from(n_flushed));
             history.flush().expect("the medium works again");
             check_whole(&history, &source);
             drop(history);
@@ -122,7 +122,7 @@ fn a_crash_at_any_append_loses_and_doubles_nothing() {
 }
 
 #[test]
-fn a_torn_end_is_cut_off_and_comes_again() {
+fn torn_tail_is_truncated_and_rewritten() {
     let source = Source::with(20);
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk, &source));
@@ -137,7 +137,7 @@ fn a_torn_end_is_cut_off_and_comes_again() {
 }
 
 #[test]
-fn a_damaged_record_that_was_counted_on_is_named_at_opening() {
+fn damaged_record_covered_by_the_snapshot_is_reported_on_open() {
     let source = Source::with(20);
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk, &source));
@@ -149,7 +149,7 @@ fn a_damaged_record_that_was_counted_on_is_named_at_opening() {
 }
 
 #[test]
-fn a_damaged_record_of_a_sealed_segment_is_named_at_reading_and_not_read_over() {
+fn damaged_record_in_a_sealed_segment_is_reported_on_read() {
     let source = Source::with(SEGMENT_RECORDS + 10);
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk, &source));
@@ -160,16 +160,16 @@ fn a_damaged_record_of_a_sealed_segment_is_named_at_reading_and_not_read_over() 
     history.nobody_has(&history.damaged().expect("noticed"));
     let error = ErrorChain(&history.find(JobId(SEGMENT_RECORDS)).expect_err("corrupt")).to_string();
     assert!(error.starts_with("history segment 0 is corrupt: record "), "{error}");
-    let behind = history.find(JobId(SEGMENT_RECORDS + 1)).expect("the other one is whole");
-    assert!(matches!(behind, Archived::Found(_)), "{behind:?}");
+    let later = history.find(JobId(SEGMENT_RECORDS + 1)).expect("the other one is whole");
+    assert!(matches!(later, Archived::Found(_)), "{later:?}");
     let newest = history.newest_jobs(1_000).expect("the other one is whole");
     assert_eq!((newest.jobs.len(), newest.damaged), (10, vec![error]));
 }
 
 #[test]
-fn a_damaged_segment_is_replaced_by_what_another_replica_has_and_by_nothing_else() {
+fn damaged_segment_is_replaced_only_by_the_original_records() {
     let source = Source::with(2 * SEGMENT_RECORDS + 10);
-    let there = filled(&FaultyDisk::in_memory(), &source);
+    let remote = filled(&FaultyDisk::in_memory(), &source);
     let disk = FaultyDisk::in_memory();
     drop(filled(&disk, &source));
     let (name, len) = disk.files().expect("the medium works").remove(1);
@@ -180,23 +180,23 @@ fn a_damaged_segment_is_replaced_by_what_another_replica_has_and_by_nothing_else
     let damaged = history.damaged().expect("noticed");
     assert_eq!(damaged.before.count, SEGMENT_RECORDS);
 
-    let mut pieces = Pieces::of(&damaged);
-    while let Some(wanted) = pieces.wanted() {
-        let answer = there.chunk_before(wanted.count).expect("reads");
+    let mut assembler = Pieces::of(&damaged);
+    while let Some(end) = assembler.wanted() {
+        let answer = remote.chunk_before(end.count).expect("reads");
         // Include a record of the previous segment, as if the peer had other segment boundaries.
         let begin = source.head_at(answer.first - 1);
         let before = source.all[answer.first as usize - 1].encoded.clone().into();
         let records: Vec<_> = std::iter::once(before).chain(answer.records).collect();
-        pieces.take(begin, &records);
+        assembler.take(begin, &records);
     }
-    let whole = pieces.into_records();
-    let mut forged = whole.clone();
+    let original = assembler.into_records();
+    let mut forged = original.clone();
     forged.swap(3, 4);
     let error = history.replace(&damaged, &forged).expect_err("not what was there");
     assert!(matches!(error, FillError::Wrong(_)), "{error:?}");
     assert_eq!(history.find(job).expect("still damaged"), Archived::BeingFetched);
 
-    history.replace(&damaged, &whole).expect("it is what was there");
+    history.replace(&damaged, &original).expect("it is what was there");
     assert!(history.damaged().is_none());
     check_whole(&history, &source);
     drop(history);
@@ -215,7 +215,7 @@ fn a_history_of_another_state_is_refused() {
 
 // covers: S229
 #[test]
-fn segments_go_when_their_newest_record_is_too_old() {
+fn segments_expire_when_their_newest_record_is_too_old() {
     let mut source = Source::with(SEGMENT_RECORDS);
     source.at = Timestamp(source.at.0 + HISTORY_KEPT.as_micros() as u64);
     source.emit(SEGMENT_RECORDS);
@@ -233,66 +233,66 @@ fn segments_go_when_their_newest_record_is_too_old() {
 }
 
 #[test]
-fn the_oldest_segments_go_when_there_are_too_many_records() {
+fn oldest_segments_expire_when_there_are_too_many_records() {
     let disk = FaultyDisk::in_memory();
     let history = filled(&disk, &Source::with(3 * SEGMENT_RECORDS));
     let mut inner = history.inner();
     assert_eq!(inner.too_old(), None);
     inner.segments.last_entry().expect("some").get_mut().after.count += HISTORY_RECORDS_MAX;
-    assert_eq!(inner.too_old().map(|gone| gone.before.count), Some(0));
-    assert_eq!(inner.too_old().map(|gone| gone.before.count), Some(SEGMENT_RECORDS));
+    assert_eq!(inner.too_old().map(|expired| expired.before.count), Some(0));
+    assert_eq!(inner.too_old().map(|expired| expired.before.count), Some(SEGMENT_RECORDS));
     assert_eq!(inner.too_old(), None, "the newest stays");
 }
 
 #[test]
-fn what_a_snapshot_skipped_is_filled_from_another_replica_newest_first() {
+fn gap_left_by_a_snapshot_is_filled_from_another_replica() {
     let mut source = Source::with(3 * SEGMENT_RECORDS + 7);
-    let there = filled(&FaultyDisk::in_memory(), &source);
+    let remote = filled(&FaultyDisk::in_memory(), &source);
     let disk = FaultyDisk::in_memory();
-    let here = open(&disk, &HistoryHead::default()).expect("opens");
-    here.push(source.all[..10].to_vec());
-    here.installed(&source.head).expect("the medium works");
-    assert_eq!(here.find(JobId(500)).expect("reads"), Archived::BeingFetched);
+    let local = open(&disk, &HistoryHead::default()).expect("opens");
+    local.push(source.all[..10].to_vec());
+    local.installed(&source.head).expect("the medium works");
+    assert_eq!(local.find(JobId(500)).expect("reads"), Archived::BeingFetched);
     // New records keep arriving in the meantime.
     let before = source.head.count;
     source.emit(5);
-    here.push(source.from(before));
-    here.flush().expect("the medium works");
+    local.push(source.from(before));
+    local.flush().expect("the medium works");
 
-    let mut n_pieces = 0;
+    let mut n_chunks = 0;
     loop {
-        let gap = here.inner().gap();
+        let gap = local.inner().gap();
         let Some(gap) = gap else { break };
-        let answer = there.chunk_before(gap.until.count).expect("reads");
-        here.fill(&gap, &answer).expect("fits");
-        n_pieces += 1;
+        let answer = remote.chunk_before(gap.until.count).expect("reads");
+        local.fill(&gap, &answer).expect("fits");
+        n_chunks += 1;
     }
-    assert_eq!(n_pieces, 4);
-    check_whole(&here, &source);
-    assert!(matches!(here.find(JobId(500)).expect("reads"), Archived::Found(_)));
-    assert_eq!(here.find(JobId(5_000)).expect("reads"), Archived::Unknown);
-    drop(here);
+    assert_eq!(n_chunks, 4);
+    check_whole(&local, &source);
+    assert!(matches!(local.find(JobId(500)).expect("reads"), Archived::Found(_)));
+    assert_eq!(local.find(JobId(5_000)).expect("reads"), Archived::Unknown);
+    drop(local);
     check_whole(&open(&disk, &source.head).expect("opens"), &source);
 }
 
 #[test]
-fn a_record_that_the_chain_does_not_know_is_not_taken() {
+fn record_that_breaks_the_hash_chain_is_rejected() {
     let source = Source::with(20);
-    let there = filled(&FaultyDisk::in_memory(), &source);
-    let here = open(&FaultyDisk::in_memory(), &source.head).expect("opens");
-    let gap = here.inner().gap().expect("everything is missing");
+    let remote = filled(&FaultyDisk::in_memory(), &source);
+    let local = open(&FaultyDisk::in_memory(), &source.head).expect("opens");
+    let gap = local.inner().gap().expect("everything is missing");
     assert_eq!(gap, Gap { from: 0, until: source.head.clone() });
-    let mut answer = there.chunk_before(20).expect("reads");
+    let mut answer = remote.chunk_before(20).expect("reads");
     let mut forged = HistoryRecord::decode(&answer.records[4]).expect("decodes");
     forged.at.0 += 1;
     answer.records[4] = forged.encode().expect("encodes").into();
-    let error = here.fill(&gap, &answer).expect_err("refused");
+    let error = local.fill(&gap, &answer).expect_err("refused");
     assert!(matches!(error, FillError::Wrong(_)), "{error:?}");
-    assert!(here.inner().segments.is_empty(), "nothing of it was kept");
+    assert!(local.inner().segments.is_empty(), "nothing of it was kept");
 }
 
 #[test]
-fn earlier_records_come_newest_first_from_memory_and_from_files() {
+fn pages_are_read_newest_first_from_memory_and_from_files() {
     let mut source = Source::with(SEGMENT_RECORDS + 10);
     let history = filled(&FaultyDisk::in_memory(), &source);
     source.emit(5);
@@ -311,10 +311,10 @@ fn old_changes_stay_until_there_are_enough_newer_ones() {
     let history = filled(&FaultyDisk::in_memory(), &Source::with(2 * SEGMENT_RECORDS));
     let mut inner = history.inner();
     inner.segments.first_entry().expect("some").get_mut().changes = 1;
-    for (n_newer, goes) in [(HISTORY_CHANGES_KEPT - 1, false), (HISTORY_CHANGES_KEPT, true)] {
+    for (n_newer, expires) in [(HISTORY_CHANGES_KEPT - 1, false), (HISTORY_CHANGES_KEPT, true)] {
         let last = inner.segments.last_entry().expect("some").into_mut();
         last.changes = n_newer;
         last.newest = Timestamp(u64::MAX);
-        assert_eq!(inner.too_old().is_some(), goes, "{n_newer}");
+        assert_eq!(inner.too_old().is_some(), expires, "{n_newer}");
     }
 }

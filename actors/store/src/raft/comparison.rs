@@ -49,14 +49,14 @@ pub(crate) struct Points {
 
 impl Points {
     pub(crate) fn new(every: u64) -> (Arc<Self>, mpsc::Receiver<Point>) {
-        let (queue, waiting) = mpsc::channel(POINTS_WAITING_MAX);
-        let points = Self { every: every.max(1), queue, hashes: Mutex::new(BTreeMap::new()) };
-        (Arc::new(points), waiting)
+        let (queue, receiver) = mpsc::channel(POINTS_WAITING_MAX);
+        let checkpoints = Self { every: every.max(1), queue, hashes: Mutex::new(BTreeMap::new()) };
+        (Arc::new(checkpoints), receiver)
     }
 
     /// Called after each applied entry. Queues a clone of the state if it is due for comparison.
-    pub(crate) fn applied(&self, index: u64, n_holders: usize, state: &ClusterState) {
-        if !self.is_point(index, n_holders) {
+    pub(crate) fn applied(&self, index: u64, n_members: usize, state: &ClusterState) {
+        if !self.is_point(index, n_members) {
             return;
         }
         // Replay after a restart is faster than hashing.
@@ -65,8 +65,8 @@ impl Points {
         }
     }
 
-    fn is_point(&self, index: u64, n_holders: usize) -> bool {
-        index != 0 && index.is_multiple_of(self.every) && n_holders > 1
+    fn is_point(&self, index: u64, n_members: usize) -> bool {
+        index != 0 && index.is_multiple_of(self.every) && n_members > 1
     }
 
     /// The hash of this node's state after entry `index`, if it was computed and is still cached.
@@ -100,26 +100,26 @@ enum Verdict {
 
 /// Decides whether `own_hash` is correct. `answers` excludes this node; `n_members` includes it.
 fn judge(
-    own: &str,
+    own_hash: &str,
     answers: &BTreeMap<NodeUuid, String>,
-    n_holders: usize,
+    n_members: usize,
     leader: Option<NodeUuid>,
 ) -> Verdict {
     let mut by_hash: BTreeMap<&str, Vec<NodeUuid>> = BTreeMap::new();
     for (node, hash) in answers {
         by_hash.entry(hash).or_default().push(*node);
     }
-    let n_same = 1 + by_hash.remove(own).unwrap_or_default().len();
+    let n_same = 1 + by_hash.remove(own_hash).unwrap_or_default().len();
     let differ: Vec<NodeUuid> = by_hash.values().flatten().copied().collect();
-    if n_same * 2 > n_holders {
+    if n_same * 2 > n_members {
         return Verdict::Right { differ };
     }
-    if let Some(others) = by_hash.into_values().find(|nodes| nodes.len() * 2 > n_holders) {
+    if let Some(others) = by_hash.into_values().find(|nodes| nodes.len() * 2 > n_members) {
         return Verdict::Wrong { others };
     }
     // If all have answered and there is no majority, the leader's hash wins.
-    let leads_otherwise = leader.is_some_and(|leader| differ.contains(&leader));
-    if answers.len() + 1 >= n_holders && leads_otherwise {
+    let leader_differs = leader.is_some_and(|leader| differ.contains(&leader));
+    if answers.len() + 1 >= n_members && leader_differs {
         return Verdict::Wrong { others: leader.into_iter().collect() };
     }
     Verdict::Open { differ }
@@ -145,35 +145,35 @@ struct Undecided {
 
 impl Comparison {
     /// Compares queued states until the store stops or this node is found to have diverged.
-    pub(crate) async fn run(self, mut waiting: mpsc::Receiver<Point>) {
-        let mut open: Option<Undecided> = None;
+    pub(crate) async fn run(self, mut queue: mpsc::Receiver<Point>) {
+        let mut pending: Option<Undecided> = None;
         loop {
-            let next = match &open {
-                None => waiting.recv().await.map(Some),
-                Some(_) => match tokio::time::timeout(COMPARE_RETRY, waiting.recv()).await {
-                    Ok(point) => point.map(Some),
+            let next = match &pending {
+                None => queue.recv().await.map(Some),
+                Some(_) => match tokio::time::timeout(COMPARE_RETRY, queue.recv()).await {
+                    Ok(checkpoint) => checkpoint.map(Some),
                     Err(_) => Some(None),
                 },
             };
             let Some(next) = next else { return };
-            if let Some(point) = next {
+            if let Some(checkpoint) = next {
                 // A newer comparison supersedes an undecided one, because it covers more entries.
-                open = self.hash(point).await.or(open);
+                pending = self.hash(checkpoint).await.or(pending);
             }
-            let Some(mut current) = open.take() else { continue };
+            let Some(mut current) = pending.take() else { continue };
             self.ask(&mut current).await;
             match self.judge(&current) {
                 Verdict::Right { differ } => self.tell(&current, &differ),
                 Verdict::Wrong { others } => return self.stop(&current, &others).await,
-                Verdict::Open { .. } if Instant::now() < current.until => open = Some(current),
+                Verdict::Open { .. } if Instant::now() < current.until => pending = Some(current),
                 Verdict::Open { differ } => self.tell(&current, &differ),
             }
         }
     }
 
-    async fn hash(&self, point: Point) -> Option<Undecided> {
-        let Point { index, state } = point;
-        let since = Instant::now();
+    async fn hash(&self, checkpoint: Point) -> Option<Undecided> {
+        let Point { index, state } = checkpoint;
+        let start = Instant::now();
         let hash = match self.node.blocking(move || state.hash()).await {
             Ok(Ok(hash)) => hex(&hash),
             Ok(Err(error)) => {
@@ -183,7 +183,7 @@ impl Comparison {
             // The store is stopping.
             Err(_) => return None,
         };
-        tracing::debug!(index, took = ?since.elapsed(), "the state is compared");
+        tracing::debug!(index, took = ?start.elapsed(), "the state is compared");
         self.points.keep(index, hash.clone());
         let until = Instant::now() + COMPARE_DEADLINE;
         Some(Undecided { index, hash, until, answers: BTreeMap::new() })
@@ -199,9 +199,9 @@ impl Comparison {
         let missing = self
             .holders()
             .into_iter()
-            .filter(|holder| *holder != self.this && !current.answers.contains_key(holder));
+            .filter(|member| *member != self.this && !current.answers.contains_key(member));
         let index = current.index;
-        let asked = missing.map(|to| async move {
+        let queries = missing.map(|to| async move {
             let call = RaftCall::StateHash(StateHashCall { index });
             let request = RaftRequest::new(self.this, to, call);
             let reply = self.transport.send(to, request, COMPARE_TIMEOUT).await;
@@ -210,20 +210,20 @@ impl Comparison {
                 Ok(_) | Err(_) => None,
             }
         });
-        current.answers.extend(join_all(asked).await.into_iter().flatten());
+        current.answers.extend(join_all(queries).await.into_iter().flatten());
     }
 
     fn judge(&self, current: &Undecided) -> Verdict {
-        let holders = self.holders();
+        let members = self.holders();
         // Ignore the answers of members that have been removed in the meantime.
         let answers: BTreeMap<NodeUuid, String> = current
             .answers
             .iter()
-            .filter(|(node, _)| holders.contains(node))
+            .filter(|(node, _)| members.contains(node))
             .map(|(node, hash)| (*node, hash.clone()))
             .collect();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
-        judge(&current.hash, &answers, holders.len(), leader)
+        judge(&current.hash, &answers, members.len(), leader)
     }
 
     fn tell(&self, current: &Undecided, differ: &[NodeUuid]) {
@@ -238,12 +238,12 @@ impl Comparison {
 
     /// Stops this node because it has diverged from `others`.
     async fn stop(&self, current: &Undecided, others: &[NodeUuid]) {
-        let named: Vec<String> = others.iter().map(ToString::to_string).collect();
+        let names: Vec<String> = others.iter().map(ToString::to_string).collect();
         let reason = format!(
             "after entry {} the state of node {} differs from that of {}",
             current.index,
             self.this,
-            named.join(", ")
+            names.join(", ")
         );
         self.stopper.stop(Halt::Diverged(reason.into())).await;
     }
@@ -257,59 +257,60 @@ mod tests {
         NodeUuid(uuid::Uuid::from_u128(number))
     }
 
-    fn judged(own: &str, answers: &[(u128, &str)], n_holders: usize, leader: u128) -> Verdict {
-        let answers = answers.iter().map(|(n, hash)| (node(*n), (*hash).to_owned())).collect();
-        judge(own, &answers, n_holders, Some(node(leader)))
+    fn judged(own: &str, answers: &[(u128, &str)], n_members: usize, leader: u128) -> Verdict {
+        let answers =
+            answers.iter().map(|(number, hash)| (node(*number), (*hash).to_owned())).collect();
+        judge(own, &answers, n_members, Some(node(leader)))
     }
 
     #[test]
-    fn what_more_than_half_have_is_right_whoever_leads() {
+    fn majority_wins_even_against_the_leader() {
         let none = Vec::new();
         assert_eq!(judged("a", &[(2, "a")], 3, 2), Verdict::Right { differ: none.clone() });
-        let named = Verdict::Right { differ: vec![node(3)] };
-        assert_eq!(judged("a", &[(2, "a"), (3, "b")], 3, 3), named);
+        let third_differs = Verdict::Right { differ: vec![node(3)] };
+        assert_eq!(judged("a", &[(2, "a"), (3, "b")], 3, 3), third_differs);
         let wrong = Verdict::Wrong { others: vec![node(2), node(3)] };
         assert_eq!(judged("a", &[(2, "b"), (3, "b")], 3, 1), wrong);
         assert_eq!(judged("a", &[], 1, 1), Verdict::Right { differ: none });
     }
 
     #[test]
-    fn without_a_majority_nobody_is_wrong_until_all_have_answered() {
+    fn without_a_majority_the_verdict_waits_for_all_answers() {
         let open = Verdict::Open { differ: vec![node(2)] };
         assert_eq!(judged("a", &[(2, "b")], 3, 2), open);
         assert_eq!(judged("a", &[(2, "b")], 4, 2), open);
     }
 
     #[test]
-    fn of_two_that_differ_the_leader_counts() {
+    fn leader_wins_a_tie() {
         assert_eq!(judged("a", &[(2, "b")], 2, 2), Verdict::Wrong { others: vec![node(2)] });
         assert_eq!(judged("a", &[(2, "b")], 2, 1), Verdict::Open { differ: vec![node(2)] });
     }
 
-    fn taken(waiting: &mut mpsc::Receiver<Point>) -> Vec<u64> {
-        std::iter::from_fn(|| waiting.try_recv().ok()).map(|point| point.index).collect()
+    fn taken(queue: &mut mpsc::Receiver<Point>) -> Vec<u64> {
+        std::iter::from_fn(|| queue.try_recv().ok()).map(|checkpoint| checkpoint.index).collect()
     }
 
     #[test]
-    fn a_lone_holder_clones_nothing_until_there_is_a_second_one() {
-        let (points, mut waiting) = Points::new(10);
-        for (index, n_holders) in [(10, 1), (20, 1), (30, 2), (40, 3), (50, 1), (60, 0)] {
-            points.applied(index, n_holders, &ClusterState::default());
+    fn sole_member_queues_no_checkpoints() {
+        let (checkpoints, mut queue) = Points::new(10);
+        for (index, n_members) in [(10, 1), (20, 1), (30, 2), (40, 3), (50, 1), (60, 0)] {
+            checkpoints.applied(index, n_members, &ClusterState::default());
         }
-        assert_eq!(taken(&mut waiting), [30, 40]);
+        assert_eq!(taken(&mut queue), [30, 40]);
     }
 
     #[test]
-    fn a_state_is_compared_at_every_multiple_of_the_interval_and_remembered_for_a_while() {
-        let (points, mut waiting) = Points::new(10);
+    fn checkpoints_follow_the_interval_and_old_hashes_are_evicted() {
+        let (checkpoints, mut queue) = Points::new(10);
         for index in 0..=35 {
-            points.applied(index, 2, &ClusterState::default());
+            checkpoints.applied(index, 2, &ClusterState::default());
         }
-        assert_eq!(taken(&mut waiting), [10, 20, 30]);
+        assert_eq!(taken(&mut queue), [10, 20, 30]);
         for index in 0..=POINTS_KEPT as u64 {
-            points.keep(index, index.to_string());
+            checkpoints.keep(index, index.to_string());
         }
-        assert_eq!(points.hash_at(0), None);
-        assert_eq!(points.hash_at(1).as_deref(), Some("1"));
+        assert_eq!(checkpoints.hash_at(0), None);
+        assert_eq!(checkpoints.hash_at(1).as_deref(), Some("1"));
     }
 }

@@ -19,10 +19,10 @@ pub(crate) fn log_id_form(id: &LogId) -> LogIdForm {
     LogIdForm { term: id.committed_leader_id().term, index: id.index }
 }
 
-pub(crate) fn log_id(form: LogIdForm) -> LogId {
+pub(crate) fn log_id(repr: LogIdForm) -> LogId {
     // With one leader per term, a log ID stores only the term, so any node will do.
     let any_node = NodeUuid(uuid::Uuid::nil());
-    LogId::new(LeaderId::new(form.term, any_node).to_committed(), form.index)
+    LogId::new(LeaderId::new(repr.term, any_node).to_committed(), repr.index)
 }
 
 pub(crate) fn vote_form(vote: &Vote) -> VoteForm {
@@ -33,8 +33,8 @@ pub(crate) fn vote_form(vote: &Vote) -> VoteForm {
     }
 }
 
-pub(crate) fn vote(form: VoteForm) -> Vote {
-    Vote { leader_id: LeaderId::new(form.term, form.node), committed: form.committed }
+pub(crate) fn vote(repr: VoteForm) -> Vote {
+    Vote { leader_id: LeaderId::new(repr.term, repr.node), committed: repr.committed }
 }
 
 pub(crate) fn membership_form(membership: &Membership) -> MembershipForm {
@@ -45,11 +45,11 @@ pub(crate) fn membership_form(membership: &Membership) -> MembershipForm {
 }
 
 /// Converts a membership. Fails if a set of voters is empty, since it could never form a quorum.
-pub(crate) fn membership(form: MembershipForm) -> Result<Membership, DiskError> {
-    let ids: BTreeSet<NodeUuid> = form.voters.iter().flatten().copied().collect();
+pub(crate) fn membership(repr: MembershipForm) -> Result<Membership, DiskError> {
+    let ids: BTreeSet<NodeUuid> = repr.voters.iter().flatten().copied().collect();
     let nodes: BTreeMap<NodeUuid, EmptyNode> =
-        ids.union(&form.learners).map(|id| (*id, EmptyNode {})).collect();
-    Membership::new(form.voters, nodes)
+        ids.union(&repr.learners).map(|id| (*id, EmptyNode {})).collect();
+    Membership::new(repr.voters, nodes)
         .map_err(|e| DiskError::corrupt("a list of members", e.to_string()))
 }
 
@@ -60,8 +60,8 @@ pub(crate) fn membership_at_form(stored: &StoredMembership) -> MembershipAt {
     }
 }
 
-pub(crate) fn membership_at(form: MembershipAt) -> Result<StoredMembership, DiskError> {
-    Ok(StoredMembership::new(form.at.map(log_id), membership(form.members)?))
+pub(crate) fn membership_at(repr: MembershipAt) -> Result<StoredMembership, DiskError> {
+    Ok(StoredMembership::new(repr.at.map(log_id), membership(repr.members)?))
 }
 
 pub(crate) fn record_form(entry: &LogEntry) -> RecordForm {
@@ -81,7 +81,7 @@ pub(crate) fn log_entry(record: RecordForm, levels: Levels) -> Result<LogEntry, 
             let entry = known_entry(record.id.index, &encoded, levels)?;
             EntryPayload::Normal(Proposal { entry: Arc::new(entry), encoded })
         }
-        PayloadForm::Membership(form) => EntryPayload::Membership(membership(form)?),
+        PayloadForm::Membership(members) => EntryPayload::Membership(membership(members)?),
     };
     Ok(LogEntry { log_id: log_id(record.id), payload })
 }

@@ -51,21 +51,21 @@ pub(crate) struct Receiver<'a> {
 
 /// Handles a request. Boxed for the reason that [`start`](super::node::start) gives.
 pub(crate) fn handle<'a>(
-    at: &'a Receiver<'_>,
+    receiver: &'a Receiver<'_>,
     call: RaftCall,
 ) -> BoxFuture<'a, Result<RaftAnswer, Refusal>> {
-    Box::pin(answer(at, call))
+    Box::pin(answer(receiver, call))
 }
 
-async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal> {
-    let Receiver { raft, points, history, node, .. } = *at;
+async fn answer(receiver: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal> {
+    let Receiver { raft, points, history, node, .. } = *receiver;
     let candidate = match &call {
         RaftCall::Vote(call) | RaftCall::PreVote(call) => Some(call.last),
         RaftCall::TransferLeader(call) => Some(call.last),
         _ => None,
     };
     if let Some(last) = candidate
-        && !(at.stopper.log.is_initialised() && at.stopper.partial.may_elect(last))
+        && !(receiver.stopper.log.is_initialised() && receiver.stopper.partial.may_elect(last))
     {
         return Err(Refusal::PartialLog);
     }
@@ -78,11 +78,11 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal
             let response = raft.pre_vote(vote_request(&call)).await?;
             Ok(RaftAnswer::Vote(vote_answer(&response)))
         }
-        RaftCall::Append(call) => append(at, call).await.map(RaftAnswer::Append),
-        RaftCall::InstallSnapshot(call) => install(at, call).await.map(RaftAnswer::Snapshot),
+        RaftCall::Append(call) => append(receiver, call).await.map(RaftAnswer::Append),
+        RaftCall::InstallSnapshot(call) => install(receiver, call).await.map(RaftAnswer::Snapshot),
         RaftCall::Levels(LevelsCall {}) => {
-            let levels = at.stopper.levels;
-            let is_whole = at.stopper.may_vote();
+            let levels = receiver.stopper.levels;
+            let is_whole = receiver.stopper.may_vote();
             Ok(RaftAnswer::Levels(LevelsAnswer { levels, is_whole }))
         }
         RaftCall::TransferLeader(call) => transfer(raft, &call).await.map(RaftAnswer::Transfer),
@@ -113,30 +113,31 @@ fn vote_answer(response: &VoteResponse<Config>) -> VoteAnswer {
     }
 }
 
-async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Refusal> {
+async fn append(receiver: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Refusal> {
     if call.entries.len() as u64 > APPEND_ENTRIES_MAX {
         return Err(Refusal::TooManyEntries { n_entries: call.entries.len() });
     }
-    let sent: Vec<_> = call.prev.into_iter().chain(call.entries.iter().map(|it| it.id)).collect();
-    if let Err(halt) = at.stopper.log.check_agrees(call.vote, &sent) {
-        at.stopper.stop(halt.clone()).await;
+    let sent_ids: Vec<_> =
+        call.prev.into_iter().chain(call.entries.iter().map(|record| record.id)).collect();
+    if let Err(halt) = receiver.stopper.log.check_agrees(call.vote, &sent_ids) {
+        receiver.stopper.stop(halt.clone()).await;
         return Err(Refusal::Halted(halt));
     }
-    let known = |record| convert::log_entry(record, at.stopper.levels);
-    let entries = match call.entries.into_iter().map(known).collect::<Result<Vec<_>, _>>() {
+    let decode = |record| convert::log_entry(record, receiver.stopper.levels);
+    let entries = match call.entries.into_iter().map(decode).collect::<Result<Vec<_>, _>>() {
         Ok(entries) => entries,
-        Err(error) => return Err(at.refuse(error).await),
+        Err(error) => return Err(receiver.refuse(error).await),
     };
-    at.begin_partial().await?;
-    at.stopper.partial.hears(call.vote.term, call.commit);
+    receiver.begin_partial().await?;
+    receiver.stopper.partial.hears(call.vote.term, call.commit);
     let request = AppendEntriesRequest {
         vote: convert::vote(call.vote),
         prev_log_id: call.prev.map(convert::log_id),
         entries,
         leader_commit: call.commit.map(convert::log_id),
     };
-    let response = at.raft.append_entries(request).await?;
-    at.end_partial().await?;
+    let response = receiver.raft.append_entries(request).await?;
+    receiver.end_partial().await?;
     Ok(match response {
         AppendEntriesResponse::Success => AppendAnswer::Success,
         AppendEntriesResponse::PartialSuccess(upto) => {
@@ -163,8 +164,8 @@ async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, Re
     }
 }
 
-async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer, Refusal> {
-    let Receiver { raft, incoming, node, .. } = *at;
+async fn install(receiver: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer, Refusal> {
+    let Receiver { raft, incoming, node, .. } = *receiver;
     let theirs = convert::vote(call.vote);
     let ours = raft.with_raft_state(|state| *state.vote_ref()).await?;
     if ours > theirs {
@@ -176,13 +177,13 @@ async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer
     let Some(bytes) = incoming.add(call)? else {
         return Ok(SnapshotAnswer { vote, next: incoming.next() });
     };
-    let levels = at.stopper.levels;
+    let levels = receiver.stopper.levels;
     let checked = node.blocking(move || check(&id, bytes, levels)).await;
     let snapshot = match checked.map_err(Refusal::Blocking)? {
         Ok(snapshot) => snapshot,
-        Err(error) => return Err(at.refuse(error).await),
+        Err(error) => return Err(receiver.refuse(error).await),
     };
-    at.begin_partial().await?;
+    receiver.begin_partial().await?;
     let installed = raft.install_full_snapshot(theirs, snapshot).await?;
     Ok(SnapshotAnswer { vote: convert::vote_form(&installed.vote), next: size_bytes })
 }
@@ -245,30 +246,34 @@ impl Incoming {
             });
         }
         let mut slot = self.lock();
-        let pieces = match slot.take() {
-            Some(begun) if call.offset > 0 && begun.id == id && begun.vote == call.vote => begun,
+        let buffer = match slot.take() {
+            Some(existing)
+                if call.offset > 0 && existing.id == id && existing.vote == call.vote =>
+            {
+                existing
+            }
             // A new snapshot, a restarted transfer, or the middle of an unknown snapshot.
             Some(_) | None => Pieces { id: id.clone(), vote: call.vote, bytes: Vec::new() },
         };
-        let pieces = slot.insert(pieces);
-        let n_bytes = pieces.bytes.len() as u64;
+        let buffer = slot.insert(buffer);
+        let n_bytes = buffer.bytes.len() as u64;
         let end = n_bytes + call.data.len() as u64;
         if call.offset != n_bytes || call.data.is_empty() || end > id.size_bytes {
             // Out of order or repeated. The reply tells the sender where to continue.
             if call.offset != n_bytes {
-                pieces.bytes.clear();
+                buffer.bytes.clear();
             }
             return Ok(None);
         }
-        pieces.bytes.extend(&call.data);
+        buffer.bytes.extend(&call.data);
         if end < id.size_bytes {
             return Ok(None);
         }
-        Ok(slot.take().map(|pieces| pieces.bytes.into()))
+        Ok(slot.take().map(|buffer| buffer.bytes.into()))
     }
 
     fn next(&self) -> u64 {
-        self.lock().as_ref().map_or(0, |pieces| pieces.bytes.len() as u64)
+        self.lock().as_ref().map_or(0, |buffer| buffer.bytes.len() as u64)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Pieces>> {
@@ -299,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_in_order_make_the_whole() {
+    fn chunks_in_order_are_reassembled() {
         let incoming = Incoming::default();
         assert_eq!(incoming.add(piece(1, 0..10)), Ok(None));
         assert_eq!(incoming.next(), 10);
@@ -310,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_or_another_leader_begins_anew() {
+    fn gap_or_new_leader_restarts_the_transfer() {
         let incoming = Incoming::default();
         assert_eq!(incoming.add(piece(1, 0..10)), Ok(None));
         assert_eq!(incoming.add(piece(1, 15..20)), Ok(None));
@@ -322,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_exceeds_the_limits_is_refused_before_anything_is_kept() {
+    fn oversized_snapshot_is_refused_before_buffering() {
         let incoming = Incoming::default();
         let mut huge = piece(1, 0..10);
         huge.snapshot.size_bytes = SNAPSHOT_BYTES_MAX + 1;

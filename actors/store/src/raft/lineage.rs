@@ -34,11 +34,11 @@ impl RaftTransport for Stamped {
     ) -> BoxFuture<'static, Result<RaftReply, TransportError>> {
         request.lineage = self.lineage.lineage();
         let sending = self.inner.send(to, request, timeout);
-        let lineage = self.lineage.clone();
+        let generation_file = self.lineage.clone();
         let outdated = self.outdated.clone();
         Box::pin(async move {
             let reply = sending.await?;
-            if reply.lineage > lineage.lineage() {
+            if reply.lineage > generation_file.lineage() {
                 outdated.send_replace(Some(to));
             }
             Ok(reply)
@@ -62,8 +62,8 @@ pub(crate) async fn stop_when_outdated(
 
 /// Refuses a request from another generation, except that an empty log adopts a newer one.
 pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), Refusal> {
-    let lineage = &stopper.lineage;
-    let ours = lineage.lineage();
+    let generation_file = &stopper.lineage;
+    let ours = generation_file.lineage();
     if theirs == ours {
         return Ok(());
     }
@@ -74,7 +74,7 @@ pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Res
         stopper.stop(Halt::Outdated { by: from }).await;
         return Err(Refusal::Halted(Halt::Outdated { by: from }));
     }
-    let file = lineage.clone();
-    let taken = stopper.node.blocking(move || file.take(theirs)).await;
-    taken.map_err(Refusal::Blocking)?.map_err(Refusal::LineageNotSaved)
+    let file = generation_file.clone();
+    let saved = stopper.node.blocking(move || file.take(theirs)).await;
+    saved.map_err(Refusal::Blocking)?.map_err(Refusal::LineageNotSaved)
 }

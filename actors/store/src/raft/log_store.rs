@@ -158,7 +158,7 @@ impl LogShared {
     /// Takes the latest timestamp from a snapshot that ends at index `last`, unless later entries
     /// in the log have already provided one.
     pub(crate) fn note_snapshot(&self, last: u64, at: Timestamp) {
-        let has_later = self.state().marks.last.is_some_and(|mark| mark.index > last);
+        let has_later = self.state().marks.last.is_some_and(|entry| entry.index > last);
         let update = |known| (known == 0 || !has_later).then_some(at.0);
         let _unchanged = self.latest_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
     }
@@ -282,7 +282,7 @@ impl LogShared {
         range: std::ops::Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, DiskError> {
-        let mut found = Found { entries: Vec::new(), bytes: 0, bytes_max };
+        let mut batch = Found { entries: Vec::new(), bytes: 0, bytes_max };
         let mut next = range.start;
         while next < range.end {
             // The writer may evict entries from the cache at any time.
@@ -291,7 +291,7 @@ impl LogShared {
                 match state.cache.range(next..range.end).next() {
                     Some((index, _)) if *index == next => {
                         for cached in state.cache.range(next..range.end).map(|(_, cached)| cached) {
-                            if !found.add(cached.entry.clone(), cached.cost_bytes) {
+                            if !batch.add(cached.entry.clone(), cached.cost_bytes) {
                                 break;
                             }
                         }
@@ -305,13 +305,13 @@ impl LogShared {
             for record in records {
                 let cost_bytes = record.cost_bytes();
                 let entry = convert::log_entry(record, self.levels);
-                if !found.add(entry.map_err(|error| self.unreadable(error))?, cost_bytes) {
-                    return Ok(found.entries);
+                if !batch.add(entry.map_err(|error| self.unreadable(error))?, cost_bytes) {
+                    return Ok(batch.entries);
                 }
             }
             next = cached_from;
         }
-        Ok(found.entries)
+        Ok(batch.entries)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -366,8 +366,8 @@ impl State {
         }
     }
 
-    fn drop_cached(&mut self, gone: impl RangeBounds<u64>) {
-        let indexes: Vec<u64> = self.cache.range(gone).map(|(index, _)| *index).collect();
+    fn drop_cached(&mut self, range: impl RangeBounds<u64>) {
+        let indexes: Vec<u64> = self.cache.range(range).map(|(index, _)| *index).collect();
         for index in indexes {
             if let Some(cached) = self.cache.remove(&index) {
                 self.cache_bytes -= cached.cost_bytes;
@@ -450,9 +450,9 @@ impl RaftLogStorage<Config> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let form: VoteForm = convert::vote_form(vote);
-        self.order_and_wait(LogWrite::Vote(form)).await?;
-        self.shared.state().marks.vote = Some(form);
+        let repr: VoteForm = convert::vote_form(vote);
+        self.order_and_wait(LogWrite::Vote(repr)).await?;
+        self.shared.state().marks.vote = Some(repr);
         Ok(())
     }
 

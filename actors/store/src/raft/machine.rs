@@ -82,7 +82,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Creates the state machine from the stored snapshot, if there is one.
-    pub(crate) fn new(kept: Option<SnapshotHead>, parts: MachineParts) -> Result<Self, DiskError> {
+    pub(crate) fn new(
+        snapshot: Option<SnapshotHead>,
+        parts: MachineParts,
+    ) -> Result<Self, DiskError> {
         let mut machine = Self {
             state: ClusterState::default(),
             applied: None,
@@ -90,7 +93,7 @@ impl Machine {
             put_off: None,
             parts,
         };
-        if let Some(head) = kept {
+        if let Some(head) = snapshot {
             machine.become_snapshot(head)?;
         }
         Ok(machine)
@@ -141,17 +144,17 @@ impl Machine {
         }
         let snapshots = self.parts.snapshots.clone();
         let state = self.state.clone();
-        let found = self.parts.node.blocking(move || snapshots.has_room_for(&state)).await;
+        let checked = self.parts.node.blocking(move || snapshots.has_room_for(&state)).await;
         // If the free space is unknown, try.
-        let has_room = !matches!(found, Ok(Ok(false)));
-        if !has_room && self.put_off.is_none() {
+        let fits = !matches!(checked, Ok(Ok(false)));
+        if !fits && self.put_off.is_none() {
             tracing::error!(
                 "a snapshot of the state does not fit on the disk of the log, and the log grows \
                  until it does: free some space"
             );
         }
-        self.put_off = (!has_room).then(Instant::now);
-        has_room
+        self.put_off = (!fits).then(Instant::now);
+        fits
     }
 
     fn builder(&self) -> Builder {
@@ -202,8 +205,8 @@ impl RaftStateMachine<Config> for Machine {
                     Answer(None)
                 }
             };
-            let n_holders = self.membership.membership().nodes().count();
-            self.parts.points.applied(entry.log_id.index, n_holders, &self.state);
+            let n_members = self.membership.membership().nodes().count();
+            self.parts.points.applied(entry.log_id.index, n_members, &self.state);
             answers.extend(responder.map(|responder| (responder, answer)));
         }
         // Publish before responding, so that a proposer can read its own write.
@@ -251,7 +254,7 @@ impl RaftStateMachine<Config> for Machine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let snapshots = self.parts.snapshots.clone();
         let levels = self.parts.levels;
-        let found = self
+        let stored = self
             .parts
             .node
             .blocking(move || {
@@ -260,7 +263,7 @@ impl RaftStateMachine<Config> for Machine {
                 Ok::<_, DiskError>(Some((head, bytes)))
             })
             .await??;
-        let Some((head, snapshot)) = found else { return Ok(None) };
+        let Some((head, snapshot)) = stored else { return Ok(None) };
         Ok(Some(Snapshot { meta: meta_of(&head)?, snapshot }))
     }
 }

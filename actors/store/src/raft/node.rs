@@ -95,10 +95,10 @@ pub(crate) fn start(config: &StoreConfig) -> BoxFuture<'_, Result<Node, OpenErro
 
 async fn start_apart(config: &StoreConfig, context: Arc<NodeContext>) -> Result<Node, OpenError> {
     let (started, starting) = oneshot::channel();
-    let own = config.clone();
+    let thread_config = config.clone();
     let thread = spawn_runtime(RAFT_THREAD, move |stopped| {
         context.clone().enter(async move {
-            let result = start_here(own, context).await;
+            let result = start_here(thread_config, context).await;
             if started.send(result).is_ok() {
                 // Nothing is ever sent; this returns when the sender is dropped.
                 let _dropped = stopped.await;
@@ -154,13 +154,16 @@ pub(crate) fn open_files(config: &StoreConfig) -> Result<Files, OpenError> {
     }
     let partial = Arc::new(PartialFile::open(disk.clone()).map_err(on_disk)?);
     let open = if config.in_use { LogFile::open_used } else { LogFile::open };
-    let (file, marks) = open(disk.as_ref(), config.node, levels).map_err(on_disk)?;
+    let (file, metadata) = open(disk.as_ref(), config.node, levels).map_err(on_disk)?;
     let (snapshots, kept) = SnapshotFile::open(disk.clone(), levels).map_err(on_disk)?;
-    check_no_gap(marks.purged.map(|p| p.index), kept.as_ref().map(|k| k.last.index))
-        .map_err(on_disk)?;
-    check_recent(config, &marks, kept.as_ref(), &partial)?;
+    check_no_gap(
+        metadata.purged.map(|purged| purged.index),
+        kept.as_ref().map(|head| head.last.index),
+    )
+    .map_err(on_disk)?;
+    check_recent(config, &metadata, kept.as_ref(), &partial)?;
     let history = open_history(disk.as_ref(), kept.as_ref()).map_err(on_disk)?;
-    let log = Arc::new(LogShared::new(file, disk.clone(), marks, levels, level_file.clone()));
+    let log = Arc::new(LogShared::new(file, disk.clone(), metadata, levels, level_file.clone()));
     Ok(Files { disk, level_file, partial, log, snapshots, kept, history })
 }
 
@@ -183,7 +186,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
     let inner = config.transport.clone();
     config.transport = Arc::new(Stamped { inner, lineage: lineage.clone(), outdated });
     let published = Published::new();
-    let (points, waiting) = Points::new(config.compaction.snapshot_every);
+    let (points, checkpoint_queue) = Points::new(config.compaction.snapshot_every);
     let parts = MachineParts {
         published: published.clone(),
         snapshots: Arc::new(snapshots),
@@ -229,7 +232,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         transport: config.transport.clone(),
         threads,
     };
-    watch_others(&config, &node, waiting);
+    watch_others(&config, &node, checkpoint_queue);
     if node.stopper.may_vote() {
         node.raft.runtime_config().elect(true);
         elect_sole_voter(&node.raft, &config).await?;
@@ -261,7 +264,7 @@ fn start_writer(
 }
 
 /// Spawns the tasks that compare state hashes with peers and fetch missing history from them.
-fn watch_others(config: &StoreConfig, node: &Node, waiting: mpsc::Receiver<Point>) {
+fn watch_others(config: &StoreConfig, node: &Node, checkpoints: mpsc::Receiver<Point>) {
     let comparison = Comparison {
         this: config.node,
         points: node.points.clone(),
@@ -270,7 +273,7 @@ fn watch_others(config: &StoreConfig, node: &Node, waiting: mpsc::Receiver<Point
         node: node.context.clone(),
         stopper: node.stopper.clone(),
     };
-    node.context.spawn(comparison.run(waiting));
+    node.context.spawn(comparison.run(checkpoints));
     let fetcher = Fetcher {
         this: config.node,
         history: node.history.clone(),
@@ -297,29 +300,33 @@ fn check_not_diverged(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
     }
 }
 
-fn open_history(disk: &dyn Disk, kept: Option<&SnapshotHead>) -> Result<Arc<History>, DiskError> {
+fn open_history(
+    disk: &dyn Disk,
+    snapshot: Option<&SnapshotHead>,
+) -> Result<Arc<History>, DiskError> {
     let files = disk.open_history().map_err(|e| DiskError::io("open", "the history", e))?;
-    let counted = kept.map(|kept| kept.state.history.clone()).unwrap_or_default();
-    History::open(files, &counted).map(Arc::new)
+    let snapshot_head = snapshot.map(|snapshot| snapshot.state.history.clone()).unwrap_or_default();
+    History::open(files, &snapshot_head).map(Arc::new)
 }
 
 /// Handles a log that ends before entries that this node has acted on. Such a log must not decide
 /// an election. If there is no other voter, the missing entries are lost and opening fails.
 fn check_recent(
     config: &StoreConfig,
-    marks: &Marks,
-    kept: Option<&SnapshotHead>,
+    metadata: &Marks,
+    snapshot: Option<&SnapshotHead>,
     partial: &PartialFile,
 ) -> Result<(), OpenError> {
-    let ends = marks.last.max(kept.map(|kept| kept.last));
+    let end = metadata.last.max(snapshot.map(|snapshot| snapshot.last));
     let known = config.known;
-    let Some(last) = ends.map(|last| Revision(last.index)).filter(|last| *last < known) else {
+    let Some(last) = end.map(|last| Revision(last.index)).filter(|last| *last < known) else {
         return Ok(());
     };
     if !partial.is_whole() {
         return Ok(());
     }
-    let members = marks.members.as_ref().or(kept.map(|kept| &kept.membership.members));
+    let members =
+        metadata.members.as_ref().or(snapshot.map(|snapshot| &snapshot.membership.members));
     let is_alone = members
         .is_some_and(|members| members.voters.iter().flatten().all(|voter| *voter == config.node));
     if is_alone {
@@ -335,11 +342,13 @@ fn check_recent(
 }
 
 /// Checks that the snapshot covers all purged entries.
-fn check_no_gap(purged: Option<u64>, kept: Option<u64>) -> Result<(), DiskError> {
-    match (purged, kept) {
-        (Some(purged), kept) if kept.is_none_or(|kept| kept < purged) => {
-            let detail = match kept {
-                Some(kept) => format!("it ends at entry {kept}, the log begins after {purged}"),
+fn check_no_gap(purged: Option<u64>, snapshot: Option<u64>) -> Result<(), DiskError> {
+    match (purged, snapshot) {
+        (Some(purged), snapshot) if snapshot.is_none_or(|snapshot| snapshot < purged) => {
+            let detail = match snapshot {
+                Some(snapshot) => {
+                    format!("it ends at entry {snapshot}, the log begins after {purged}")
+                }
                 None => format!("it is missing, the log begins after entry {purged}"),
             };
             Err(DiskError::corrupt("the snapshot", detail))

@@ -84,7 +84,7 @@ impl Stopper {
         self.log.halt(halt.clone());
         let disk = self.disk.clone();
         let level_file = self.level_file.clone();
-        let marking = move || match halt {
+        let write_marker = move || match halt {
             Halt::Diverged(reason) => disk
                 .replace(DIVERGED_FILE, reason.as_bytes())
                 .map_err(|e| DiskError::io("replace", DIVERGED_FILE, e)),
@@ -94,7 +94,7 @@ impl Stopper {
                 .map_err(|e| DiskError::io("replace", OUTDATED_FILE, e)),
             Halt::Ahead { .. } => Ok(()),
         };
-        match self.node.blocking(marking).await {
+        match self.node.blocking(write_marker).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::error!(%error, "could not record the reason for stopping on disk");

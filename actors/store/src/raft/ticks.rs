@@ -21,31 +21,33 @@ pub(crate) fn tick_when_needed(
     timing: RaftTiming,
     context: &Arc<NodeContext>,
 ) {
-    let (raft, mut metrics) = (raft.clone(), raft.server_metrics());
+    let raft = raft.clone();
+    let mut metrics = raft.server_metrics();
     context.spawn(async move {
         loop {
-            let (leads, is_alone) = {
-                let now = metrics.borrow_and_update();
-                let wanted = &now.membership_config;
-                let agreed = &now.committed_membership_config;
-                let holders = wanted.membership().nodes().map(|(node, _)| *node);
-                (now.state == ServerState::Leader, wanted == agreed && holders.eq([this]))
+            let (is_leader, is_alone) = {
+                let current = metrics.borrow_and_update();
+                let effective = &current.membership_config;
+                let committed = &current.committed_membership_config;
+                let members = effective.membership().nodes().map(|(node, _)| *node);
+                (current.state == ServerState::Leader, effective == committed && members.eq([this]))
             };
-            let (ticks, rest) = if leads {
+            let (needs_ticks, delay) = if is_leader {
                 let Ok(()) = raft.trigger().heartbeat().await else { return };
                 (false, timing.heartbeat)
             } else {
-                let heard = raft.with_raft_state(|state| state.vote_last_modified());
-                let Ok(heard) = heard.await else { return };
-                let left = heard.map(|at| timing.election_min.saturating_sub(at.elapsed()));
-                let left = left.filter(|left| !left.is_zero() && !is_alone);
-                (left.is_none(), left.unwrap_or(timing.heartbeat))
+                let last_heard = raft.with_raft_state(|state| state.vote_last_modified());
+                let Ok(last_heard) = last_heard.await else { return };
+                let remaining =
+                    last_heard.map(|at| timing.election_min.saturating_sub(at.elapsed()));
+                let remaining = remaining.filter(|remaining| !remaining.is_zero() && !is_alone);
+                (remaining.is_none(), remaining.unwrap_or(timing.heartbeat))
             };
-            raft.runtime_config().tick(ticks);
+            raft.runtime_config().tick(needs_ticks);
             tokio::select! {
                 biased;
                 changed = metrics.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(rest), if !(leads && is_alone) => {}
+                () = tokio::time::sleep(delay), if !(is_leader && is_alone) => {}
             }
         }
     });

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn watchers_are_woken_in_the_order_they_were_made() {
+    async fn receivers_are_woken_in_creation_order() {
         let (sender, receiver) = OrderedWatch::channel(0);
         let order = Arc::new(Mutex::new(Vec::new()));
         let watching: Vec<_> = (0..20)
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_seen_once_and_the_end_after_it() {
+    async fn change_is_seen_once_before_the_channel_closes() {
         let (sender, mut receiver) = OrderedWatch::channel(0);
         assert!(sender.send_if_modified(|value| {
             *value = 7;
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_to_tell_is_said() {
+    async fn send_fails_without_receivers() {
         let (sender, receiver) = OrderedWatch::channel(0);
         drop(receiver);
         assert_eq!(sender.send(1), Err(SendError(1)));

@@ -51,9 +51,9 @@ pub(super) fn queue() -> (Orders, mpsc::Receiver<WriteOrder>) {
 }
 
 /// Writes until all senders are dropped. Then records the commit index to speed up the next start.
-pub(super) async fn run(shared: Arc<LogShared>, mut orders: mpsc::Receiver<WriteOrder>) {
-    while let Some(first) = orders.recv().await {
-        let group = collect(first, &mut orders);
+pub(super) async fn run(shared: Arc<LogShared>, mut requests: mpsc::Receiver<WriteOrder>) {
+    while let Some(first) = requests.recv().await {
+        let group = collect(first, &mut requests);
         write_group(&shared, group).await;
     }
     let durable_end = shared.durable_end_after(&[]);
@@ -65,11 +65,11 @@ pub(super) async fn run(shared: Arc<LogShared>, mut orders: mpsc::Receiver<Write
     shared.file().close();
 }
 
-fn collect(first: WriteOrder, orders: &mut mpsc::Receiver<WriteOrder>) -> Vec<WriteOrder> {
+fn collect(first: WriteOrder, requests: &mut mpsc::Receiver<WriteOrder>) -> Vec<WriteOrder> {
     let mut bytes = first.write.cost_bytes();
     let mut group = vec![first];
     while bytes < GROUP_BYTES_MAX {
-        let Ok(next) = orders.try_recv() else { break };
+        let Ok(next) = requests.try_recv() else { break };
         bytes += next.write.cost_bytes();
         group.push(next);
     }
@@ -77,12 +77,12 @@ fn collect(first: WriteOrder, orders: &mut mpsc::Receiver<WriteOrder>) -> Vec<Wr
 }
 
 async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteOrder>) {
-    let (writes, done): (Vec<_>, Vec<_>) =
-        group.into_iter().map(|order| (order.write, order.done)).unzip();
-    let begun = Instant::now();
-    let takes = shared.simulated_sync();
-    if !takes.is_zero() {
-        tokio::time::sleep(takes).await;
+    let (writes, completions): (Vec<_>, Vec<_>) =
+        group.into_iter().map(|request| (request.write, request.done)).unzip();
+    let start = Instant::now();
+    let sync_delay = shared.simulated_sync();
+    if !sync_delay.is_zero() {
+        tokio::time::sleep(sync_delay).await;
     }
     let result = match shared.failure() {
         Some(reason) => Err(DiskError::Failed { reason }),
@@ -91,24 +91,24 @@ async fn write_group(shared: &Arc<LogShared>, group: Vec<WriteOrder>) {
             shared.file().write(&writes, committed)
         }
     };
-    shared.note_flush_time(begun.elapsed());
+    shared.note_flush_time(start.elapsed());
     match result {
         Ok(()) => {
             shared.note_flushed(&writes);
-            for done in done {
-                done.tell(Ok(()));
+            for completion in completions {
+                completion.tell(Ok(()));
             }
         }
         // The store was aborted, which is not a disk failure.
         Err(DiskError::Closed) => {
-            for done in done {
-                done.tell(Err(DiskError::Closed.into()));
+            for completion in completions {
+                completion.tell(Err(DiskError::Closed.into()));
             }
         }
         Err(error) => {
             let reason = shared.fail(&error);
-            for done in done {
-                done.tell(Err(DiskError::Failed { reason: reason.clone() }.into()));
+            for completion in completions {
+                completion.tell(Err(DiskError::Failed { reason: reason.clone() }.into()));
             }
         }
     }

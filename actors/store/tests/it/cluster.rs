@@ -54,7 +54,7 @@ impl TestCluster {
             clock: clock(),
         };
         let first = node(1);
-        let (store, reign) = bootstrapped(cluster.config(first)).await;
+        let (store, term) = bootstrapped(cluster.config(first)).await;
         cluster.network.attach(&store);
         cluster.stores.insert(first, store.clone());
         for other in cluster.ids().into_iter().skip(1) {
@@ -63,60 +63,61 @@ impl TestCluster {
         }
         let voters: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
         store.change_voters(voters, SOON).await.expect("they vote");
-        (cluster, reign)
+        (cluster, term)
     }
 
-    pub(crate) fn config(&self, this: NodeUuid) -> StoreConfig {
+    pub(crate) fn config(&self, id: NodeUuid) -> StoreConfig {
         StoreConfig {
-            node: this,
+            node: id,
             clock: self.clock.clone(),
-            transport: self.network.transport(this),
-            disk: DiskKind::Backend(Arc::new(self.disks[&this].clone())),
+            transport: self.network.transport(id),
+            disk: DiskKind::Backend(Arc::new(self.disks[&id].clone())),
             compaction: self.compaction,
-            levels: self.levels.get(&this).copied().unwrap_or(STATE_LEVELS),
-            seed: self.seed.wrapping_mul(31).wrapping_add(this.0.as_u128() as u64),
-            ..simulated(&self.disks[&this])
+            levels: self.levels.get(&id).copied().unwrap_or(STATE_LEVELS),
+            seed: self.seed.wrapping_mul(31).wrapping_add(id.0.as_u128() as u64),
+            ..simulated(&self.disks[&id])
         }
     }
 
-    pub(crate) async fn start(&mut self, this: NodeUuid) {
-        let store = Store::open(self.config(this)).await.expect("opens");
+    pub(crate) async fn start(&mut self, id: NodeUuid) {
+        let store = Store::open(self.config(id)).await.expect("opens");
         self.network.attach(&store);
-        self.stores.insert(this, store);
+        self.stores.insert(id, store);
     }
 
     /// Like `start`, but on a new, empty disk.
-    pub(crate) async fn start_anew(&mut self, this: NodeUuid) {
-        self.disks.insert(this, FaultyDisk::in_memory());
-        self.start(this).await;
+    pub(crate) async fn start_anew(&mut self, id: NodeUuid) {
+        self.disks.insert(id, FaultyDisk::in_memory());
+        self.start(id).await;
     }
 
-    pub(crate) async fn open(&self, this: NodeUuid) -> Result<Store, OpenError> {
-        Store::open(self.config(this)).await
+    pub(crate) async fn open(&self, id: NodeUuid) -> Result<Store, OpenError> {
+        Store::open(self.config(id)).await
     }
 
     /// Simulates a power loss on the node.
-    pub(crate) fn kill(&mut self, this: NodeUuid) {
-        self.network.detach(this);
-        self.disks[&this].lose_power(None).expect("the medium works");
-        if let Some(store) = self.stores.remove(&this) {
+    pub(crate) fn kill(&mut self, id: NodeUuid) {
+        self.network.detach(id);
+        self.disks[&id].lose_power(None).expect("the medium works");
+        if let Some(store) = self.stores.remove(&id) {
             store.abort();
         }
     }
 
     /// Waits for a leader that is not in `excluded`.
-    pub(crate) async fn leader_but(&self, but: &[NodeUuid]) -> Store {
-        let found = async {
+    pub(crate) async fn leader_but(&self, excluded: &[NodeUuid]) -> Store {
+        let elected = async {
             loop {
-                let leads = |store: &&Store| *store.leadership().borrow() == Leadership::Leader;
-                let candidates = self.stores.values().filter(|s| !but.contains(&s.node()));
-                if let Some(leader) = candidates.into_iter().find(leads) {
+                let is_leader = |store: &&Store| *store.leadership().borrow() == Leadership::Leader;
+                let candidates =
+                    self.stores.values().filter(|store| !excluded.contains(&store.node()));
+                if let Some(leader) = candidates.into_iter().find(is_leader) {
                     return leader.clone();
                 }
                 tokio::time::sleep(LOOK).await;
             }
         };
-        tokio::time::timeout(SOON, found).await.expect("a leader is elected")
+        tokio::time::timeout(SOON, elected).await.expect("a leader is elected")
     }
 
     /// Waits until all running stores reach `revision`, and checks that their states are equal.

@@ -14,15 +14,15 @@ use crate::fixtures::{SOON, chain, node, submit, submit_one};
 
 const OFTEN: Compaction = Compaction { snapshot_every: 20, keep: 5 };
 
-async fn submit_many(store: &Store, reign: ReignId, requests: std::ops::Range<u128>) {
+async fn submit_many(store: &Store, term: ReignId, requests: std::ops::Range<u128>) {
     for request in requests {
-        submit_one(store, reign, request).await.expect("committed");
+        submit_one(store, term, request).await.expect("committed");
     }
 }
 
 async fn stopped(store: &Store) {
     let mut leadership = store.leadership();
-    let stops = leadership.wait_for(|now| *now == Leadership::Stopped);
+    let stops = leadership.wait_for(|role| *role == Leadership::Stopped);
     tokio::time::timeout(SOON, stops).await.expect("it is found in time").expect("told");
 }
 
@@ -43,10 +43,10 @@ async fn hashed_at(store: &Store) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_holder_hashes_nothing_and_two_compare_from_the_next_interval_on() {
-    let (mut cluster, reign) = TestCluster::of(1, 7, OFTEN).await;
+async fn sole_member_hashes_nothing_until_a_second_one_joins() {
+    let (mut cluster, term) = TestCluster::of(1, 7, OFTEN).await;
     let first = cluster.leader_but(&[]).await;
-    submit_many(&first, reign, 0..70).await;
+    submit_many(&first, term, 0..70).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(hashed_at(&first).await, Vec::<u64>::new(), "it is alone");
 
@@ -54,7 +54,7 @@ async fn a_lone_holder_hashes_nothing_and_two_compare_from_the_next_interval_on(
     cluster.start_anew(second).await;
     first.add_learner(second, SOON).await.expect("catches up");
     let joined = first.snapshot().revision.0;
-    submit_many(&first, reign, 100..145).await;
+    submit_many(&first, term, 100..145).await;
     cluster.agree_at(first.snapshot().revision).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let hashed = hashed_at(&first).await;
@@ -63,19 +63,19 @@ async fn a_lone_holder_hashes_nothing_and_two_compare_from_the_next_interval_on(
 }
 
 #[tokio::test(start_paused = true)]
-async fn holders_with_equal_states_find_no_difference_whatever_happens() {
+async fn crashes_and_restarts_cause_no_false_divergence() {
     for seed in 0..6 {
-        let (mut cluster, mut reign) = TestCluster::of(3, seed, OFTEN).await;
+        let (mut cluster, mut term) = TestCluster::of(3, seed, OFTEN).await;
         let mut rng = StdRng::seed_from_u64(seed);
         for round in 0..6_u128 {
             let leader = cluster.leader_but(&[]).await;
             let n = rng.random_range(5..60);
-            submit_many(&leader, reign, round * 100..round * 100 + n).await;
+            submit_many(&leader, term, round * 100..round * 100 + n).await;
             let other = node(rng.random_range(1..=3));
             cluster.kill(other);
             if other == leader.node() {
                 let next = cluster.leader_but(&[other]).await;
-                reign = next.take_over(SOON).await.expect("takes over");
+                term = next.take_over(SOON).await.expect("takes over");
             }
             cluster.start(other).await;
         }
@@ -86,50 +86,50 @@ async fn holders_with_equal_states_find_no_difference_whatever_happens() {
             assert_eq!(store.failure(), None, "seed {seed}");
         }
         let trace = cluster.network.trace();
-        let asked = trace.iter().filter(|line| line.contains("state hash")).count();
-        assert!(asked >= 6, "seed {seed}: only {asked} questions");
+        let n_requests = trace.iter().filter(|line| line.contains("state hash")).count();
+        assert!(n_requests >= 6, "seed {seed}: only {n_requests} questions");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_whose_state_was_tampered_with_stops_and_the_others_go_on() {
-    let (mut cluster, reign) = TestCluster::of(3, 1, OFTEN).await;
+async fn diverged_follower_stops_and_the_others_continue() {
+    let (mut cluster, term) = TestCluster::of(3, 1, OFTEN).await;
     let leader = cluster.leader_but(&[]).await;
     let bad = node(3);
     let store = cluster.stores[&bad].clone();
     let before = store.snapshot();
     cluster.network.tamper(bad);
-    submit_many(&leader, reign, 0..40).await;
+    submit_many(&leader, term, 0..40).await;
     stopped(&store).await;
 
     let reason = store.failure().expect("says why");
     assert!(reason.contains(&format!("the state of node {bad} differs from that of")), "{reason}");
-    let error = store.propose(submit(reign, 900), SOON).await.expect_err("takes no part");
+    let error = store.propose(submit(term, 900), SOON).await.expect_err("takes no part");
     assert!(matches!(error, ProposeError::Diverged { .. }), "{error:?}");
     let error = store.read_index(SOON).await.expect_err("serves nothing");
     assert!(matches!(error, StoreError::Diverged { .. }), "{error:?}");
 
-    let said = store.snapshot();
-    assert_eq!(said.divergence(), Some(reason.as_str()), "whoever reads it is told");
-    let error = store.wait_for(said.revision, SOON).await.expect_err("it is not to be believed");
+    let after = store.snapshot();
+    assert_eq!(after.divergence(), Some(reason.as_str()), "whoever reads it is told");
+    let error = store.wait_for(after.revision, SOON).await.expect_err("it is not to be believed");
     assert!(matches!(error, StoreError::Diverged { .. }), "{error:?}");
     assert_eq!(before.divergence(), None, "that was read before");
     assert_eq!(leader.snapshot().divergence(), None, "those that are right");
 
-    let at = store.snapshot().revision;
-    submit_many(&leader, reign, 100..150).await;
-    assert_eq!(store.snapshot().revision, at, "it still applies");
+    let revision = store.snapshot().revision;
+    submit_many(&leader, term, 100..150).await;
+    assert_eq!(store.snapshot().revision, revision, "it still applies");
     drop(store);
 
     // The node stays stopped even after a restart.
     cluster.kill(bad);
     let error = cluster.open(bad).await.expect_err("its state is wrong");
     assert!(chain(&error).contains("add the node again"), "{}", chain(&error));
-    restored(&mut cluster, &leader, reign, bad).await;
+    restored(&mut cluster, &leader, term, bad).await;
 }
 
 /// Adds the diverged node again with an empty log, as the error message advises.
-async fn restored(cluster: &mut TestCluster, leader: &Store, reign: ReignId, bad: NodeUuid) {
+async fn restored(cluster: &mut TestCluster, leader: &Store, term: ReignId, bad: NodeUuid) {
     let all: BTreeSet<NodeUuid> = cluster.ids().into_iter().collect();
     let rest: BTreeSet<NodeUuid> = all.iter().copied().filter(|id| *id != bad).collect();
     leader.change_voters(rest, SOON).await.expect("it votes no more");
@@ -138,48 +138,48 @@ async fn restored(cluster: &mut TestCluster, leader: &Store, reign: ReignId, bad
     cluster.start_anew(bad).await;
     leader.add_learner(bad, SOON).await.expect("gets a snapshot");
     leader.change_voters(all, SOON).await.expect("votes again");
-    submit_many(leader, reign, 1_000..1_060).await;
+    submit_many(leader, term, 1_000..1_060).await;
     cluster.agree_at(leader.snapshot().revision).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(cluster.stores.values().all(|store| store.failure().is_none()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_whose_state_was_tampered_with_is_the_one_that_stops() {
-    let (cluster, reign) = TestCluster::of(3, 2, OFTEN).await;
+async fn diverged_leader_stops() {
+    let (cluster, term) = TestCluster::of(3, 2, OFTEN).await;
     let first = cluster.leader_but(&[]).await;
     let bad = node(2);
     cluster.network.tamper(bad);
-    submit_one(&first, reign, 1).await.expect("committed");
+    submit_one(&first, term, 1).await.expect("committed");
     first.transfer_leadership(bad, SOON).await.expect("handed over");
     let leader = cluster.stores[&bad].clone();
-    let reign = leader.take_over(SOON).await.expect("takes over");
+    let term = leader.take_over(SOON).await.expect("takes over");
     for request in 10..60 {
         // The leader stops partway through.
-        if submit_one(&leader, reign, request).await.is_err() {
+        if submit_one(&leader, term, request).await.is_err() {
             break;
         }
     }
     stopped(&leader).await;
     let next = cluster.leader_but(&[bad]).await;
-    let reign = next.take_over(SOON).await.expect("takes over");
-    submit_many(&next, reign, 100..150).await;
+    let term = next.take_over(SOON).await.expect("takes over");
+    submit_many(&next, term, 100..150).await;
     for (id, store) in &cluster.stores {
         assert_eq!(store.failure().is_some(), *id == bad, "node {id}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_was_away_is_compared_when_it_is_back() {
-    let (cluster, reign) = TestCluster::of(3, 3, OFTEN).await;
+async fn partitioned_member_is_compared_after_it_reconnects() {
+    let (cluster, term) = TestCluster::of(3, 3, OFTEN).await;
     let leader = cluster.leader_but(&[]).await;
     let bad = node(3);
     cluster.network.isolate(bad, &cluster.ids());
     cluster.network.tamper(bad);
     // Not enough for a snapshot to be sent instead of the entries.
-    submit_many(&leader, reign, 0..18).await;
+    submit_many(&leader, term, 0..18).await;
     cluster.network.heal();
-    submit_many(&leader, reign, 100..110).await;
+    submit_many(&leader, term, 100..110).await;
     stopped(&cluster.stores[&bad]).await;
     assert_eq!(leader.failure(), None);
 }

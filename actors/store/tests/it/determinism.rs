@@ -16,16 +16,16 @@ fn run(seed: u64) -> Vec<String> {
         .expect("a runtime");
     runtime.block_on(async {
         let compaction = Compaction { snapshot_every: 20, keep: 5 };
-        let (mut cluster, reign) = TestCluster::of(3, seed, compaction).await;
+        let (mut cluster, term) = TestCluster::of(3, seed, compaction).await;
         let leader = cluster.leader_but(&[]).await;
         for request in 0..30 {
-            submit_one(&leader, reign, request).await.expect("committed");
+            submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.kill(leader.node());
         let next = cluster.leader_but(&[leader.node()]).await;
-        let reign = next.take_over(SOON).await.expect("takes over");
+        let term = next.take_over(SOON).await.expect("takes over");
         for request in 100..150 {
-            submit_one(&next, reign, request).await.expect("committed");
+            submit_one(&next, term, request).await.expect("committed");
         }
         cluster.start(leader.node()).await;
         cluster.agree_at(next.snapshot().revision).await;
@@ -37,7 +37,7 @@ fn run(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_and_another_one_another() {
+fn trace_is_determined_by_the_seed() {
     for seed in 1..=5 {
         let first = run(seed);
         let second = run(seed);

@@ -70,10 +70,10 @@ pub(crate) fn submit(reign: ReignId, request: u128) -> Command {
 /// Submits one job and returns its ID.
 pub(crate) async fn submit_one(
     store: &Store,
-    reign: ReignId,
+    term: ReignId,
     request: u128,
 ) -> Result<JobId, ProposeError> {
-    let Committed { applied, .. } = store.propose(submit(reign, request), SOON).await?;
+    let Committed { applied, .. } = store.propose(submit(term, request), SOON).await?;
     match applied {
         Applied::Jobs(ids) => Ok(ids[0]),
         other => panic!("submitting answered {other:?}"),
@@ -131,8 +131,8 @@ pub(crate) async fn bootstrapped(config: StoreConfig) -> (Store, ReignId) {
     let this = config.node;
     let store = Store::open(config).await.expect("opens");
     store.bootstrap(init(this)).await.expect("bootstraps");
-    let reign = store.take_over(SOON).await.expect("takes over");
-    (store, reign)
+    let term = store.take_over(SOON).await.expect("takes over");
+    (store, term)
 }
 
 /// Formats an error and all its causes on one line.

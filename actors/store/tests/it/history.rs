@@ -46,10 +46,10 @@ async fn crash(store: Store, disk: &FaultyDisk) {
 #[tokio::test(start_paused = true)]
 async fn an_archived_job_leaves_the_state_and_survives_a_crash() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(often(&disk)).await;
+    let (store, term) = bootstrapped(often(&disk)).await;
     let mut jobs = Vec::new();
     for request in 0..60 {
-        jobs.push(archive_one(&store, reign, request).await.expect("archived"));
+        jobs.push(archive_one(&store, term, request).await.expect("archived"));
     }
     let head = store.snapshot().history.clone();
     assert_eq!(head.count, 60);
@@ -69,11 +69,11 @@ async fn an_archived_job_leaves_the_state_and_survives_a_crash() {
 async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
     for (n_before, torn_by) in (0..8).flat_map(|n| [(n, None), (n, Some(n)), (n, Some(n + 100))]) {
         let disk = FaultyDisk::in_memory();
-        let (store, reign) = bootstrapped(often(&disk)).await;
+        let (store, term) = bootstrapped(often(&disk)).await;
         disk.crash_at_append(n_before, torn_by);
         let mut jobs = Vec::new();
         for request in 0..150 {
-            let Some(job) = archive_one(&store, reign, request).await else { break };
+            let Some(job) = archive_one(&store, term, request).await else { break };
             jobs.push(job);
         }
         crash(store, &disk).await;
@@ -82,21 +82,21 @@ async fn a_crash_at_any_append_of_a_running_store_loses_nothing_acknowledged() {
             assert!(found(&store, *job).await, "append {n_before} {torn_by:?}: job {job}");
         }
         // Duplicate records would make the total differ from the count in the state.
-        let all = store.archived_jobs(1_000).await.expect("reads").jobs;
-        assert_eq!(all.len() as u64, store.snapshot().history.count);
-        assert!(all.windows(2).all(|pair| pair[0].id > pair[1].id), "twice, or out of order");
+        let archived = store.archived_jobs(1_000).await.expect("reads").jobs;
+        assert_eq!(archived.len() as u64, store.snapshot().history.count);
+        assert!(archived.windows(2).all(|pair| pair[0].id > pair[1].id), "twice, or out of order");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
-    let (mut cluster, reign) = TestCluster::of(3, 4, OFTEN).await;
+    let (mut cluster, term) = TestCluster::of(3, 4, OFTEN).await;
     let leader = cluster.leader_but(&[]).await;
     let away = node(3);
-    let mut jobs = vec![archive_one(&leader, reign, 1).await.expect("archived")];
+    let mut jobs = vec![archive_one(&leader, term, 1).await.expect("archived")];
     cluster.kill(away);
     for request in 2..400 {
-        jobs.push(archive_one(&leader, reign, request).await.expect("archived"));
+        jobs.push(archive_one(&leader, term, request).await.expect("archived"));
     }
     cluster.start(away).await;
     let at = leader.snapshot().revision;
@@ -123,12 +123,12 @@ async fn a_replica_that_got_a_snapshot_fetches_the_history_from_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
-    let (mut cluster, reign) = TestCluster::of(2, 6, OFTEN).await;
+async fn damaged_segment_is_detected_on_read_and_fetched_again() {
+    let (mut cluster, term) = TestCluster::of(2, 6, OFTEN).await;
     let leader = cluster.leader_but(&[]).await;
     let mut jobs = Vec::new();
     for request in 0..300 {
-        jobs.push(archive_one(&leader, reign, request).await.expect("archived"));
+        jobs.push(archive_one(&leader, term, request).await.expect("archived"));
     }
     cluster.agree_at(leader.snapshot().revision).await;
     let this = leader.node();
@@ -143,7 +143,7 @@ async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
     let first = leader.archived_job(jobs[0]).await.expect("not hopeless yet");
     assert_eq!(first, Archived::BeingFetched);
     assert!(found(&leader, jobs[299]).await, "the next segment is whole");
-    let named = async {
+    let failure = async {
         loop {
             match leader.archived_job(jobs[0]).await {
                 Err(error) => return chain(&error),
@@ -151,8 +151,8 @@ async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
             }
         }
     };
-    let named = tokio::time::timeout(SOON * 2, named).await.expect("named when nobody has it");
-    assert!(named.contains("history segment 0 is corrupt: record "), "{named}");
+    let failure = tokio::time::timeout(SOON * 2, failure).await.expect("named when nobody has it");
+    assert!(failure.contains("history segment 0 is corrupt: record "), "{failure}");
 
     cluster.network.lose_history(false);
     let fetched = async {
@@ -173,11 +173,11 @@ async fn a_damaged_segment_is_noticed_by_who_reads_it_and_fetched_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_there_yet_is_said_to_be_fetched() {
-    let (mut cluster, reign) = TestCluster::of(2, 5, OFTEN).await;
+async fn missing_history_is_reported_as_being_fetched() {
+    let (mut cluster, term) = TestCluster::of(2, 5, OFTEN).await;
     let leader = cluster.leader_but(&[]).await;
     for request in 0..60 {
-        archive_one(&leader, reign, request).await.expect("archived");
+        archive_one(&leader, term, request).await.expect("archived");
     }
     let new = node(9);
     cluster.start_anew(new).await;

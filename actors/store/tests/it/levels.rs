@@ -28,9 +28,9 @@ fn newer<const N: usize>(nodes: [u128; N]) -> BTreeMap<NodeUuid, Levels> {
 
 /// Starts three nodes, of which the third runs the older release.
 async fn mixed(seed: u64) -> (TestCluster, ReignId, Store) {
-    let (cluster, reign) = TestCluster::with_levels(3, seed, OFTEN, newer([1, 2])).await;
+    let (cluster, term) = TestCluster::with_levels(3, seed, OFTEN, newer([1, 2])).await;
     let leader = cluster.leader_but(&[node(3)]).await;
-    (cluster, reign, leader)
+    (cluster, term, leader)
 }
 
 async fn raise(store: &Store, reign: ReignId) -> Committed {
@@ -40,7 +40,7 @@ async fn raise(store: &Store, reign: ReignId) -> Committed {
 
 async fn stopped(store: &Store) {
     let mut leadership = store.leadership();
-    let stops = leadership.wait_for(|now| *now == Leadership::Stopped);
+    let stops = leadership.wait_for(|role| *role == Leadership::Stopped);
     tokio::time::timeout(SOON, stops).await.expect("in time").expect("told");
 }
 
@@ -49,40 +49,40 @@ fn too_new() -> LevelError {
 }
 
 /// Checks that the node's store refuses to open, and returns the level error.
-async fn refused_at_open(cluster: &TestCluster, at: NodeUuid) -> LevelError {
-    let error = cluster.open(at).await.expect_err("it does not know this level");
+async fn refused_at_open(cluster: &TestCluster, id: NodeUuid) -> LevelError {
+    let error = cluster.open(id).await.expect_err("it does not know this level");
     let OpenError::Level { source, .. } = &error else { panic!("{}", chain(&error)) };
     source.clone()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_whose_program_is_too_old_stops_when_the_level_rises_and_the_others_go_on() {
-    let (mut cluster, reign, leader) = mixed(1).await;
-    submit_one(&leader, reign, 1).await.expect("the old one is a member like any");
-    assert_eq!(raise(&leader, reign).await.applied, Applied::Done);
+async fn outdated_member_stops_when_the_level_rises_and_the_others_continue() {
+    let (mut cluster, term, leader) = mixed(1).await;
+    submit_one(&leader, term, 1).await.expect("the old one is a member like any");
+    assert_eq!(raise(&leader, term).await.applied, Applied::Done);
     let old = cluster.stores[&node(3)].clone();
     stopped(&old).await;
     assert_eq!(old.failure(), Some(too_new().to_string()));
     assert_eq!(old.snapshot().level, STATE_LEVEL, "nothing of the new level is shown");
     let error = old.read_index(SOON).await.expect_err("it serves nothing");
     assert!(matches!(error, StoreError::Level(_)), "{}", chain(&error));
-    let error = submit_one(&old, reign, 2).await.expect_err("nor does it propose");
+    let error = submit_one(&old, term, 2).await.expect_err("nor does it propose");
     assert_eq!(error, ProposeError::Level(too_new()));
-    submit_one(&leader, reign, 3).await.expect("two of three go on");
+    submit_one(&leader, term, 3).await.expect("two of three go on");
 
     cluster.kill(node(3));
     assert_eq!(refused_at_open(&cluster, node(3)).await, too_new());
     cluster.levels = newer([1, 2, 3]);
     cluster.start(node(3)).await;
-    submit_one(&leader, reign, 4).await.expect("committed");
+    submit_one(&leader, term, 4).await.expect("committed");
     cluster.agree_at(leader.snapshot().revision).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_was_off_while_the_level_rose_stops_when_it_is_back() {
-    let (mut cluster, reign, leader) = mixed(2).await;
+async fn outdated_member_that_was_down_stops_when_it_returns() {
+    let (mut cluster, term, leader) = mixed(2).await;
     cluster.kill(node(3));
-    raise(&leader, reign).await;
+    raise(&leader, term).await;
     cluster.start(node(3)).await;
     stopped(&cluster.stores[&node(3)]).await;
     assert_eq!(cluster.stores[&node(3)].failure(), Some(too_new().to_string()));
@@ -91,12 +91,12 @@ async fn one_that_was_off_while_the_level_rose_stops_when_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_of_a_later_level_is_not_taken() {
-    let (mut cluster, reign, leader) = mixed(3).await;
+async fn snapshot_of_a_newer_level_is_rejected() {
+    let (mut cluster, term, leader) = mixed(3).await;
     cluster.kill(node(3));
-    raise(&leader, reign).await;
+    raise(&leader, term).await;
     for request in 0..60 {
-        submit_one(&leader, reign, request).await.expect("committed");
+        submit_one(&leader, term, request).await.expect("committed");
     }
     // The entries that the node lacks have been purged from the log.
     cluster.start(node(3)).await;
@@ -107,34 +107,34 @@ async fn a_snapshot_of_a_later_level_is_not_taken() {
     assert_eq!(old.snapshot().level, STATE_LEVEL, "nothing of it was taken");
     cluster.kill(node(3));
     assert_eq!(refused_at_open(&cluster, node(3)).await, too_new());
-    submit_one(&leader, reign, 100).await.expect("the others go on");
+    submit_one(&leader, term, 100).await.expect("the others go on");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_the_program_has_no_word_for_stops_it_and_is_never_skipped() {
-    let (mut cluster, reign) = TestCluster::of(3, 4, OFTEN).await;
+async fn unknown_entry_stops_the_member_and_is_never_skipped() {
+    let (mut cluster, term) = TestCluster::of(3, 4, OFTEN).await;
     let leader = cluster.leader_but(&[node(3)]).await;
     cluster.network.speak_future(node(3));
-    submit_one(&leader, reign, 1).await.expect("committed by two");
+    submit_one(&leader, term, 1).await.expect("committed by two");
     let old = cluster.stores[&node(3)].clone();
     stopped(&old).await;
     let failure = old.failure().expect("it has stopped");
     assert!(failure.contains("cannot read log entry"), "{failure}");
     assert!(failure.contains("fly") && failure.contains("upgrade this node's gantry"), "{failure}");
     assert!(old.snapshot().revision < leader.snapshot().revision);
-    submit_one(&leader, reign, 2).await.expect("two of three go on");
+    submit_one(&leader, term, 2).await.expect("two of three go on");
 
     cluster.kill(node(3));
     cluster.network.leave_alone(node(3));
     assert_eq!(refused_at_open(&cluster, node(3)).await, too_new(), "no passing fault");
     cluster.levels.insert(node(3), NEW);
     cluster.start(node(3)).await;
-    submit_one(&leader, reign, 3).await.expect("committed");
+    submit_one(&leader, term, 3).await.expect("committed");
     cluster.agree_at(leader.snapshot().revision).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_of_a_later_level_is_as_good_as_unknown() {
+async fn entry_of_a_newer_level_is_treated_as_unknown() {
     let disk = FaultyDisk::in_memory();
     let (store, reign) = bootstrapped(simulated(&disk)).await;
     let command = Command::ChangePriority { reign, job: JobId(1), priority: 1 };
@@ -151,11 +151,11 @@ async fn an_entry_of_a_later_level_is_as_good_as_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_level_survives_the_power_and_an_older_program_refuses_the_directory() {
+async fn level_survives_power_loss_and_an_older_binary_refuses_the_directory() {
     let disk = FaultyDisk::in_memory();
     let new = || StoreConfig { levels: NEW, ..simulated(&disk) };
-    let (store, reign) = bootstrapped(new()).await;
-    raise(&store, reign).await;
+    let (store, term) = bootstrapped(new()).await;
+    raise(&store, term).await;
     store.abort();
     disk.lose_power(None).expect("the medium works");
     let error = Store::open(simulated(&disk)).await.expect_err("too old");
@@ -171,7 +171,7 @@ async fn a_level_survives_the_power_and_an_older_program_refuses_the_directory()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_without_the_rules_of_the_log_refuses_it_too() {
+async fn binary_that_dropped_the_level_refuses_the_log() {
     let disk = FaultyDisk::in_memory();
     let (store, _) = bootstrapped(simulated(&disk)).await;
     store.shutdown().await.expect("ends");
@@ -183,7 +183,7 @@ async fn a_program_without_the_rules_of_the_log_refuses_it_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_holder_says_what_it_knows_and_one_that_is_off_says_nothing() {
+async fn survey_reports_the_levels_of_running_members_only() {
     let (mut cluster, _, leader) = mixed(5).await;
     let expected = [(1, Some(NEW)), (2, Some(NEW)), (3, Some(STATE_LEVELS))]
         .map(|(number, levels)| (node(number), levels));
@@ -198,13 +198,13 @@ async fn every_holder_says_what_it_knows_and_one_that_is_off_says_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_program_does_not_know_the_level_gets_no_log() {
-    let (mut cluster, reign) = TestCluster::with_levels(3, 6, OFTEN, newer([1, 2, 3])).await;
+async fn node_that_does_not_support_the_level_cannot_join() {
+    let (mut cluster, term) = TestCluster::with_levels(3, 6, OFTEN, newer([1, 2, 3])).await;
     let leader = cluster.leader_but(&[node(3)]).await;
     let rest = BTreeSet::from([node(1), node(2)]);
     leader.change_voters(rest, SOON).await.expect("the third votes no more");
     leader.remove_learner(node(3), SOON).await.expect("the third leaves");
-    raise(&leader, reign).await;
+    raise(&leader, term).await;
     cluster.levels.remove(&node(3));
     cluster.kill(node(3));
     cluster.start_anew(node(3)).await;
@@ -216,5 +216,5 @@ async fn a_node_whose_program_does_not_know_the_level_gets_no_log() {
     cluster.kill(node(3));
     let error = leader.add_learner(node(3), SOON).await.expect_err("nor one that is silent");
     assert!(chain(&error).contains("does not report which state levels"), "{}", chain(&error));
-    leader.propose(submit(reign, 9), SOON).await.expect("the others go on");
+    leader.propose(submit(term, 9), SOON).await.expect("the others go on");
 }

@@ -66,10 +66,10 @@ impl Network {
 
     /// Drops all messages between `node` and `others`, in both directions.
     pub(crate) fn isolate(&self, node: NodeUuid, others: &[NodeUuid]) {
-        let mut world = self.world();
+        let mut state = self.world();
         for other in others.iter().filter(|other| **other != node) {
-            world.cut.insert((node, *other));
-            world.cut.insert((*other, node));
+            state.cut.insert((node, *other));
+            state.cut.insert((*other, node));
         }
     }
 
@@ -119,11 +119,11 @@ impl Network {
     }
 
     fn note(&self, from: NodeUuid, to: NodeUuid, what: &str) {
-        let mut world = self.world();
-        let at = world.start.elapsed().as_micros();
+        let mut state = self.world();
+        let at = state.start.elapsed().as_micros();
         let from = from.0.as_u128();
         let to = to.0.as_u128();
-        world.trace.push(format!("{at} {from}->{to} {what}"));
+        state.trace.push(format!("{at} {from}->{to} {what}"));
     }
 
     /// Waits for the network delay. Returns `None` if the message is dropped.
@@ -150,20 +150,20 @@ impl Network {
         {
             call.entries.iter_mut().for_each(speak_future);
         }
-        let few = self.world().cut_after.get(&to).copied();
-        let mut has_few = false;
-        if let (RaftCall::Append(call), Some(n)) = (&mut request.call, few) {
+        let entry_limit = self.world().cut_after.get(&to).copied();
+        let mut reached_limit = false;
+        if let (RaftCall::Append(call), Some(n)) = (&mut request.call, entry_limit) {
             call.entries.truncate(n);
-            has_few = !call.entries.is_empty();
+            reached_limit = !call.entries.is_empty();
         }
         if matches!(request.call, RaftCall::InstallSnapshot(_)) {
             self.world().n_chunks += 1;
         }
         let reply = store.handle(request).await;
-        if has_few && matches!(reply.answer, RaftAnswer::Append(AppendAnswer::Success)) {
-            let mut world = self.world();
-            world.cut_after.remove(&to);
-            world.cut.extend([(from, to), (to, from)]);
+        if reached_limit && matches!(reply.answer, RaftAnswer::Append(AppendAnswer::Success)) {
+            let mut state = self.world();
+            state.cut_after.remove(&to);
+            state.cut.extend([(from, to), (to, from)]);
         }
         let reply = encode(&reply).expect("encodes");
         drop(store);
@@ -225,9 +225,9 @@ impl RaftTransport for Transport {
         };
         self.network.note(self.this, to, &kind);
         let bytes = encode(&request).expect("a request fits a frame");
-        let carrying = self.network.clone().carry(self.this, to, bytes);
+        let delivery = self.network.clone().carry(self.this, to, bytes);
         Box::pin(async move {
-            match tokio::time::timeout(timeout, carrying).await {
+            match tokio::time::timeout(timeout, delivery).await {
                 Ok(Some(reply)) => Ok(decode(&reply).expect("what was encoded")),
                 // The sender notices a lost message only through its timeout.
                 Ok(None) | Err(_) => {

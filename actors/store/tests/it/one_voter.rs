@@ -21,11 +21,11 @@ async fn an_empty_store_is_not_initialised_and_accepts_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_proposed_is_read_at_its_revision() {
+async fn proposal_is_readable_at_its_revision() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, reign) = bootstrapped(on_real_disk(dir.path())).await;
+    let (store, term) = bootstrapped(on_real_disk(dir.path())).await;
     assert_eq!(*store.leadership().borrow(), Leadership::Leader);
-    let committed = store.propose(submit(reign, 7), SOON).await.expect("committed");
+    let committed = store.propose(submit(term, 7), SOON).await.expect("committed");
     let snapshot = store.snapshot();
     assert_eq!(snapshot.revision, committed.revision);
     assert_eq!(committed.applied, Applied::Jobs(vec![JobId(1)]));
@@ -42,11 +42,11 @@ async fn a_second_bootstrap_is_refused() {
 }
 
 #[tokio::test]
-async fn a_store_dropped_without_goodbye_has_everything_acknowledged() {
+async fn store_dropped_without_shutdown_keeps_acknowledged_entries() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, reign) = bootstrapped(on_real_disk(dir.path())).await;
+    let (store, term) = bootstrapped(on_real_disk(dir.path())).await;
     for request in 0..50 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     let before = store.snapshot();
     drop(store);
@@ -60,11 +60,11 @@ async fn a_store_dropped_without_goodbye_has_everything_acknowledged() {
 #[tokio::test]
 async fn a_store_that_was_shut_down_can_be_opened_while_the_old_handle_lives() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (old, reign) = bootstrapped(on_real_disk(dir.path())).await;
-    submit_one(&old, reign, 1).await.expect("committed");
+    let (old, term) = bootstrapped(on_real_disk(dir.path())).await;
+    submit_one(&old, term, 1).await.expect("committed");
     old.shutdown().await.expect("ends");
     assert_eq!(*old.leadership().borrow(), Leadership::Stopped);
-    let error = old.propose(submit(reign, 2), SOON).await.expect_err("stopped");
+    let error = old.propose(submit(term, 2), SOON).await.expect_err("stopped");
     assert_eq!(error, ProposeError::Stopped);
 
     let new = Store::open(on_real_disk(dir.path())).await.expect("opens again");
@@ -72,7 +72,7 @@ async fn a_store_that_was_shut_down_can_be_opened_while_the_old_handle_lives() {
 }
 
 #[tokio::test]
-async fn a_store_in_use_says_so() {
+async fn opening_a_store_that_is_in_use_fails() {
     let dir = tempfile::tempdir().expect("a directory");
     let _open = Store::open(on_real_disk(dir.path())).await.expect("opens");
     let error = Store::open(on_real_disk(dir.path())).await.expect_err("in use");
@@ -80,7 +80,7 @@ async fn a_store_in_use_says_so() {
 }
 
 #[tokio::test]
-async fn an_older_copy_of_the_log_is_refused_where_nobody_has_a_newer_one() {
+async fn sole_voter_refuses_an_older_copy_of_its_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = on_real_disk(dir.path());
     let (store, _) = bootstrapped(config.clone()).await;
@@ -108,19 +108,19 @@ async fn a_store_of_another_node_is_refused() {
 #[tokio::test]
 async fn a_repeated_submission_gets_the_same_ids_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, reign) = bootstrapped(on_real_disk(dir.path())).await;
-    let first = submit_one(&store, reign, 42).await.expect("committed");
-    submit_one(&store, reign, 43).await.expect("committed");
+    let (store, term) = bootstrapped(on_real_disk(dir.path())).await;
+    let first = submit_one(&store, term, 42).await.expect("committed");
+    submit_one(&store, term, 43).await.expect("committed");
     drop(store);
 
     let store = Store::open(on_real_disk(dir.path())).await.expect("opens again");
-    let reign = store.take_over(SOON).await.expect("takes over");
-    assert_eq!(submit_one(&store, reign, 42).await, Ok(first));
+    let term = store.take_over(SOON).await.expect("takes over");
+    assert_eq!(submit_one(&store, term, 42).await, Ok(first));
     assert_eq!(store.snapshot().last_job, JobId(2));
 }
 
 #[tokio::test]
-async fn a_reign_that_is_over_is_refused_by_the_state() {
+async fn command_from_an_old_master_term_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, old) = bootstrapped(on_real_disk(dir.path())).await;
     let new = store.take_over(SOON).await.expect("takes over again");
@@ -132,11 +132,11 @@ async fn a_reign_that_is_over_is_refused_by_the_state() {
 #[tokio::test]
 async fn a_thousand_proposals_at_once_are_all_committed_and_applied_once() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (store, reign) = bootstrapped(on_real_disk(dir.path())).await;
+    let (store, term) = bootstrapped(on_real_disk(dir.path())).await;
     let proposals: Vec<_> = (0..1000)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { submit_one(&store, reign, request).await })
+            tokio::spawn(async move { submit_one(&store, term, request).await })
         })
         .collect();
     let mut ids = Vec::new();
@@ -150,13 +150,13 @@ async fn a_thousand_proposals_at_once_are_all_committed_and_applied_once() {
 }
 
 #[tokio::test]
-async fn a_restart_from_a_snapshot_and_the_rest_of_the_log_is_whole() {
+async fn restart_restores_the_state_from_snapshot_and_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = on_real_disk(dir.path());
     config.compaction = Compaction { snapshot_every: 20, keep: 5 };
-    let (store, reign) = bootstrapped(config.clone()).await;
+    let (store, term) = bootstrapped(config.clone()).await;
     for request in 0..95 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     let before = store.snapshot();
     store.shutdown().await.expect("ends");
@@ -171,9 +171,9 @@ async fn a_purged_log_without_its_snapshot_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = on_real_disk(dir.path());
     config.compaction = Compaction { snapshot_every: 20, keep: 5 };
-    let (store, reign) = bootstrapped(config.clone()).await;
+    let (store, term) = bootstrapped(config.clone()).await;
     for request in 0..95 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     store.shutdown().await.expect("ends");
     std::fs::remove_file(dir.path().join("state.snapshot")).expect("there is one");
@@ -182,13 +182,13 @@ async fn a_purged_log_without_its_snapshot_is_refused() {
 }
 
 #[tokio::test]
-async fn a_corrupt_snapshot_is_named() {
+async fn corrupt_snapshot_is_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = on_real_disk(dir.path());
     config.compaction = Compaction { snapshot_every: 20, keep: 5 };
-    let (store, reign) = bootstrapped(config.clone()).await;
+    let (store, term) = bootstrapped(config.clone()).await;
     for request in 0..40 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     store.shutdown().await.expect("ends");
     let path = dir.path().join("state.snapshot");
@@ -207,23 +207,24 @@ async fn times_in_the_log_never_go_back() {
     let dir = tempfile::tempdir().expect("a directory");
     let now = Arc::new(AtomicU64::new(5_000));
     let mut config = on_real_disk(dir.path());
-    let hand = now.clone();
-    config.clock = Arc::new(move || gantry_model::units::Timestamp(hand.load(Ordering::Relaxed)));
-    let (store, reign) = bootstrapped(config.clone()).await;
-    let first = submit_one(&store, reign, 1).await.expect("committed");
+    let clock_us = now.clone();
+    config.clock =
+        Arc::new(move || gantry_model::units::Timestamp(clock_us.load(Ordering::Relaxed)));
+    let (store, term) = bootstrapped(config.clone()).await;
+    let first = submit_one(&store, term, 1).await.expect("committed");
     drop(store);
 
     now.store(3_000, Ordering::Relaxed);
     let store = Store::open(config).await.expect("opens again");
-    let reign = store.take_over(SOON).await.expect("takes over");
-    let second = submit_one(&store, reign, 2).await.expect("committed");
+    let term = store.take_over(SOON).await.expect("takes over");
+    let second = submit_one(&store, term, 2).await.expect("committed");
     let jobs = &store.snapshot().jobs;
     assert!(jobs[&second].received >= jobs[&first].received);
 }
 
 /// The restart loads a snapshot whose timestamp is older than the entries after it.
 #[tokio::test]
-async fn a_restart_does_not_take_the_time_of_the_log_back() {
+async fn restart_does_not_move_the_log_time_backwards() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     const HOUR_US: u64 = 3600 * 1_000_000;
@@ -231,21 +232,22 @@ async fn a_restart_does_not_take_the_time_of_the_log_back() {
     let now = Arc::new(AtomicU64::new(HOUR_US));
     let mut config = on_real_disk(dir.path());
     config.compaction = Compaction { snapshot_every: 10, keep: 2 };
-    let hand = now.clone();
-    config.clock = Arc::new(move || gantry_model::units::Timestamp(hand.load(Ordering::Relaxed)));
-    let (store, reign) = bootstrapped(config.clone()).await;
+    let clock_us = now.clone();
+    config.clock =
+        Arc::new(move || gantry_model::units::Timestamp(clock_us.load(Ordering::Relaxed)));
+    let (store, term) = bootstrapped(config.clone()).await;
     for request in 0..20 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     now.store(2 * HOUR_US, Ordering::Relaxed);
-    let last = submit_one(&store, reign, 25).await.expect("committed");
+    let last = submit_one(&store, term, 25).await.expect("committed");
     store.shutdown().await.expect("ends");
 
     // Another machine's clock may be slightly behind.
     now.store(2 * HOUR_US - 1_000, Ordering::Relaxed);
     let store = Store::open(config).await.expect("opens again");
-    let reign = store.take_over(SOON).await.expect("takes over");
-    let next = submit_one(&store, reign, 26).await.expect("committed");
+    let term = store.take_over(SOON).await.expect("takes over");
+    let next = submit_one(&store, term, 26).await.expect("committed");
     let jobs = &store.snapshot().jobs;
     assert!(jobs[&next].received >= jobs[&last].received);
 }
@@ -258,12 +260,13 @@ async fn the_log_follows_a_clock_that_was_far_ahead_and_is_corrected() {
     let dir = tempfile::tempdir().expect("a directory");
     let now = Arc::new(AtomicU64::new(300 * DAY_US));
     let mut config = on_real_disk(dir.path());
-    let hand = now.clone();
-    config.clock = Arc::new(move || gantry_model::units::Timestamp(hand.load(Ordering::Relaxed)));
-    let (store, reign) = bootstrapped(config).await;
-    submit_one(&store, reign, 1).await.expect("committed");
+    let clock_us = now.clone();
+    config.clock =
+        Arc::new(move || gantry_model::units::Timestamp(clock_us.load(Ordering::Relaxed)));
+    let (store, term) = bootstrapped(config).await;
+    submit_one(&store, term, 1).await.expect("committed");
     now.store(DAY_US, Ordering::Relaxed);
-    let job = submit_one(&store, reign, 2).await.expect("committed");
+    let job = submit_one(&store, term, 2).await.expect("committed");
     assert_eq!(store.snapshot().jobs[&job].received.0, DAY_US);
 }
 
@@ -280,7 +283,7 @@ async fn an_entry_beyond_the_limit_is_refused_before_anything_happens() {
 }
 
 #[tokio::test]
-async fn waiting_for_a_revision_that_does_not_come_says_how_far_it_got() {
+async fn wait_for_reports_the_reached_revision_on_timeout() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, _) = bootstrapped(on_real_disk(dir.path())).await;
     let reached = store.snapshot().revision;
@@ -293,15 +296,15 @@ async fn waiting_for_a_revision_that_does_not_come_says_how_far_it_got() {
 
 /// Uses tokio's paused clock, which advances only when all tasks are idle.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_alone_lets_an_idle_machine_sleep() {
+async fn idle_sole_leader_rarely_wakes_up() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = StoreConfig { home: Home::Caller, ..on_real_disk(dir.path()) };
-    let (store, reign) = bootstrapped(config).await;
-    submit_one(&store, reign, 1).await.expect("committed");
+    let (store, term) = bootstrapped(config).await;
+    submit_one(&store, term, 1).await.expect("committed");
     let runtime = tokio::runtime::Handle::current().metrics();
     let before = runtime.worker_park_count(0);
     tokio::time::sleep(Duration::from_secs(60)).await;
     let n_wakes = runtime.worker_park_count(0) - before;
     assert!(n_wakes < 60, "it woke {n_wakes} times in a minute");
-    submit_one(&store, reign, 2).await.expect("it still leads");
+    submit_one(&store, term, 2).await.expect("it still leads");
 }

@@ -17,11 +17,11 @@ async fn crash(store: Store, disk: &FaultyDisk, torn_by: Option<u64>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
+async fn power_loss_keeps_acknowledged_entries() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     for request in 0..30 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     let before = store.snapshot();
     crash(store, &disk, None).await;
@@ -30,21 +30,21 @@ async fn a_loss_of_power_takes_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_torn_by_a_loss_of_power_take_nothing_that_was_acknowledged() {
+async fn torn_writes_keep_acknowledged_entries() {
     for seed in 0..40 {
         let disk = FaultyDisk::in_memory();
         let mut config = simulated(&disk);
         config.compaction = Compaction { snapshot_every: 12, keep: 3 };
-        let (store, reign) = bootstrapped(config.clone()).await;
+        let (store, term) = bootstrapped(config.clone()).await;
         disk.slow_syncs(Duration::from_millis(5));
         for request in 0..u128::from(seed) {
-            submit_one(&store, reign, request).await.expect("committed");
+            submit_one(&store, term, request).await.expect("committed");
         }
         let before = store.snapshot();
         // Leave a proposal in flight, in pages that are written but not flushed.
         disk.fail_syncs(true);
-        let under_way = store.propose(submit(reign, 1_000), Duration::from_millis(50)).await;
-        assert!(!under_way.expect_err("cannot be durable").had_no_effect());
+        let in_flight = store.propose(submit(term, 1_000), Duration::from_millis(50)).await;
+        assert!(!in_flight.expect_err("cannot be durable").had_no_effect());
         disk.fail_syncs(false);
         crash(store, &disk, Some(seed)).await;
 
@@ -53,23 +53,23 @@ async fn writes_torn_by_a_loss_of_power_take_nothing_that_was_acknowledged() {
         for (id, job) in &before.jobs {
             assert_eq!(after.jobs.get(id), Some(job), "seed {seed}");
         }
-        let reign = store.take_over(SOON).await.expect("takes over");
-        submit_one(&store, reign, 2_000).await.expect("committed");
+        let term = store.take_over(SOON).await.expect("takes over");
+        submit_one(&store, term, 2_000).await.expect("committed");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_loss_of_power_during_the_repair_takes_nothing_either() {
+async fn second_power_loss_during_repair_keeps_acknowledged_entries() {
     for seed in 0..20 {
         let disk = FaultyDisk::in_memory();
-        let (store, reign) = bootstrapped(simulated(&disk)).await;
+        let (store, term) = bootstrapped(simulated(&disk)).await;
         for request in 0..10 {
-            submit_one(&store, reign, request).await.expect("committed");
+            submit_one(&store, term, request).await.expect("committed");
         }
         let before = store.snapshot();
         disk.fail_syncs(true);
-        let under_way = store.propose(submit(reign, 99), SOON).await;
-        under_way.expect_err("cannot be durable");
+        let in_flight = store.propose(submit(term, 99), SOON).await;
+        in_flight.expect_err("cannot be durable");
         crash(store, &disk, Some(seed)).await;
 
         // The repair can write but not flush.
@@ -85,13 +85,13 @@ async fn a_second_loss_of_power_during_the_repair_takes_nothing_either() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_stops_the_store_with_its_reason_and_a_restart_with_room_goes_on() {
+async fn full_disk_stops_the_store_until_it_restarts_with_free_space() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     disk.fill_up(Some(200_000));
     let mut acknowledged = 0;
     let error = loop {
-        match submit_one(&store, reign, acknowledged).await {
+        match submit_one(&store, term, acknowledged).await {
             Ok(_) => acknowledged += 1,
             Err(error) => break error,
         }
@@ -101,10 +101,10 @@ async fn a_full_disk_stops_the_store_with_its_reason_and_a_restart_with_room_goe
     let ProposeError::Storage { reason } = &error else { panic!("{error:?}") };
     assert!(reason.contains("no storage space"), "{reason}");
     // Later proposals fail immediately with the same error.
-    let again = store.propose(submit(reign, 5_000), SOON).await.expect_err("stopped");
+    let again = store.propose(submit(term, 5_000), SOON).await.expect_err("stopped");
     assert!(matches!(again, ProposeError::Storage { .. }), "{again:?}");
     let mut leadership = store.leadership();
-    leadership.wait_for(|now| *now == Leadership::Stopped).await.expect("told");
+    leadership.wait_for(|role| *role == Leadership::Stopped).await.expect("told");
     assert_eq!(store.failure().as_ref(), Some(reason));
     // What was acknowledged can still be read.
     assert_eq!(u128::from(store.snapshot().last_job.0), acknowledged);
@@ -114,39 +114,39 @@ async fn a_full_disk_stops_the_store_with_its_reason_and_a_restart_with_room_goe
     disk.fill_up(None);
     let store = Store::open(simulated(&disk)).await.expect("opens again");
     assert!(u128::from(store.snapshot().last_job.0) >= acknowledged);
-    let reign = store.take_over(SOON).await.expect("takes over");
-    submit_one(&store, reign, 9_000).await.expect("committed");
+    let term = store.take_over(SOON).await.expect("takes over");
+    submit_one(&store, term, 9_000).await.expect("committed");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_does_not_fit_is_made_when_it_does() {
+async fn snapshot_is_postponed_until_it_fits() {
     let disk = FaultyDisk::in_memory();
     let compaction = Compaction { snapshot_every: 10, keep: 5 };
-    let (store, reign) = bootstrapped(StoreConfig { compaction, ..simulated(&disk) }).await;
+    let (store, term) = bootstrapped(StoreConfig { compaction, ..simulated(&disk) }).await;
     // Enough for the log.
     disk.fill_up(Some(1_000_000));
     for request in 0..30 {
-        submit_one(&store, reign, request).await.expect("the log has room");
+        submit_one(&store, term, request).await.expect("the log has room");
     }
     let snapshot = || disk.read("state.snapshot").expect("readable");
     assert_eq!(snapshot(), None);
     disk.fill_up(None);
     tokio::time::advance(Duration::from_secs(20)).await;
     for request in 30..60 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     assert!(snapshot().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_proposals_in_flight_when_the_disk_fails_are_all_told() {
+async fn disk_failure_fails_all_proposals_in_flight() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     disk.slow_syncs(Duration::from_millis(20));
     let proposals: Vec<_> = (0..200)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { store.propose(submit(reign, request), SOON).await })
+            tokio::spawn(async move { store.propose(submit(term, request), SOON).await })
         })
         .collect();
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -161,13 +161,13 @@ async fn many_proposals_in_flight_when_the_disk_fails_are_all_told() {
 #[tokio::test(start_paused = true)]
 async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     disk.slow_syncs(Duration::from_millis(5));
     let before = disk.n_syncs();
     let proposals: Vec<_> = (0..1000)
         .map(|request| {
             let store = store.clone();
-            tokio::spawn(async move { submit_one(&store, reign, request).await })
+            tokio::spawn(async move { submit_one(&store, term, request).await })
         })
         .collect();
     for proposal in proposals {
@@ -179,31 +179,31 @@ async fn proposals_that_come_while_the_disk_flushes_share_the_next_flush() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flipped_bit_in_the_log_is_named_at_opening() {
+async fn flipped_bit_in_the_log_is_reported_on_open() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     for request in 0..5 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     store.shutdown().await.expect("ends");
     drop(store);
     let needle = b"OP_TEST_DELAY";
-    let places = disk.find(needle).expect("the medium works");
-    assert!(!places.is_empty());
-    for place in places {
-        disk.flip_bit(place, 3).expect("the medium works");
+    let offsets = disk.find(needle).expect("the medium works");
+    assert!(!offsets.is_empty());
+    for offset in offsets {
+        disk.flip_bit(offset, 3).expect("the medium works");
     }
     let error = Store::open(simulated(&disk)).await.expect_err("corrupt");
     assert!(chain(&error).contains("corrupt"), "{}", chain(&error));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_disk_over_files_keeps_what_it_flushed() {
+async fn file_backed_faulty_disk_keeps_flushed_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = FaultyDisk::new(Medium::Files(dir.path().to_owned())).expect("a directory");
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     for request in 0..10 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     crash(store, &disk, Some(3)).await;
     drop(disk);
@@ -218,10 +218,10 @@ async fn a_failing_disk_under_real_threads_stops_the_store_and_nothing_else() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = on_real_disk(dir.path());
     config.disk = gantry_store::DiskKind::Backend(std::sync::Arc::new(disk.clone()));
-    let (store, reign) = bootstrapped(config.clone()).await;
-    submit_one(&store, reign, 1).await.expect("committed");
+    let (store, term) = bootstrapped(config.clone()).await;
+    submit_one(&store, term, 1).await.expect("committed");
     disk.fail_syncs(true);
-    let error = store.propose(submit(reign, 2), SOON).await.expect_err("not durable");
+    let error = store.propose(submit(term, 2), SOON).await.expect_err("not durable");
     assert!(matches!(error, ProposeError::Storage { .. }), "{error:?}");
     drop(store);
 
@@ -232,12 +232,12 @@ async fn a_failing_disk_under_real_threads_stops_the_store_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_proposal_alone_costs_one_two_phase_commit() {
+async fn single_proposal_costs_one_two_phase_commit() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     let before = disk.n_syncs();
     for request in 0..50 {
-        submit_one(&store, reign, request).await.expect("committed");
+        submit_one(&store, term, request).await.expect("committed");
     }
     assert_eq!(disk.n_syncs() - before, 100);
 }
@@ -245,10 +245,10 @@ async fn a_proposal_alone_costs_one_two_phase_commit() {
 #[tokio::test(start_paused = true)]
 async fn flushes_are_counted_with_the_time_that_the_disk_took() {
     let disk = FaultyDisk::in_memory();
-    let (store, reign) = bootstrapped(simulated(&disk)).await;
+    let (store, term) = bootstrapped(simulated(&disk)).await;
     disk.slow_syncs(Duration::from_millis(1500));
     let (before, before_took) = store.flushes();
-    submit_one(&store, reign, 1).await.expect("committed");
+    submit_one(&store, term, 1).await.expect("committed");
     let (after, after_took) = store.flushes();
     let flushed = u32::try_from(after - before).expect("few");
     assert!(flushed >= 1, "it was made durable");

@@ -14,34 +14,36 @@ use crate::fixtures::{SOON, node, submit_one};
 /// Restarts `survivor` as the only member of a new log.
 async fn recover(cluster: &mut TestCluster, survivor: NodeUuid) -> KeptLog {
     let old = cluster.config(survivor);
-    let kept = KeptLog::read(&old).expect("its log can be read");
+    let saved = KeptLog::read(&old).expect("its log can be read");
     cluster.disks.insert(survivor, FaultyDisk::in_memory());
     let new = cluster.config(survivor);
-    kept.clone().begin_anew(&new, None).expect("a new log");
+    saved.clone().begin_anew(&new, None).expect("a new log");
     copy_history(&old, &new).expect("copied");
     cluster.start(survivor).await;
-    kept
+    saved
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
+async fn survivor_keeps_all_its_entries_and_old_voters_stop() {
     for compaction in [Compaction::default(), Compaction { snapshot_every: 10, keep: 2 }] {
-        let (mut cluster, reign) = TestCluster::of(3, 3, compaction).await;
+        let (mut cluster, term) = TestCluster::of(3, 3, compaction).await;
         let leader = cluster.leader_but(&[]).await;
         for request in 0..25 {
-            submit_one(&leader, reign, request).await.expect("committed");
+            submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.agree_at(leader.snapshot().revision).await;
-        cluster.ids().into_iter().for_each(|id| cluster.kill(id));
-        let kept = recover(&mut cluster, node(1)).await;
-        assert_eq!(kept.voters.len(), 3);
+        for id in cluster.ids() {
+            cluster.kill(id);
+        }
+        let saved = recover(&mut cluster, node(1)).await;
+        assert_eq!(saved.voters.len(), 3);
         let alone = cluster.leader_but(&[]).await;
-        let new_reign = alone.take_over(SOON).await.expect("takes over");
-        assert!(new_reign.0 > reign.0 + u64::from(u32::MAX), "nodes would refuse it: {new_reign}");
+        let new_term = alone.take_over(SOON).await.expect("takes over");
+        assert!(new_term.0 > term.0 + u64::from(u32::MAX), "nodes would refuse it: {new_term}");
         // Acknowledged jobs are still there, and no job ID is reused.
-        let again = submit_one(&alone, new_reign, 24).await.expect("answered");
+        let again = submit_one(&alone, new_term, 24).await.expect("answered");
         assert_eq!(again.0, 25);
-        let next = submit_one(&alone, new_reign, 100).await.expect("committed");
+        let next = submit_one(&alone, new_term, 100).await.expect("committed");
         assert!(next.0 >= 26 + NUMBERS_SKIPPED);
 
         // Two of the three old voters would be a majority of the old membership.
@@ -51,12 +53,12 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
         for old in [node(2), node(3)] {
             let store = cluster.stores[&old].clone();
             let mut leadership = store.leadership();
-            let stopped = leadership.wait_for(|now| *now == Leadership::Stopped);
+            let stopped = leadership.wait_for(|role| *role == Leadership::Stopped);
             tokio::time::timeout(SOON, stopped).await.expect("it stops").expect("it is there");
-            let why = store.failure().expect("it says why");
-            assert!(why.contains("recovered without this node"), "{why}");
+            let reason = store.failure().expect("it says why");
+            assert!(reason.contains("recovered without this node"), "{reason}");
         }
-        submit_one(&alone, new_reign, 101).await.expect("the new one goes on");
+        submit_one(&alone, new_term, 101).await.expect("the new one goes on");
 
         // With empty logs they can join like new nodes.
         for old in [node(2), node(3)] {
@@ -77,15 +79,15 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saved_state_is_read_again_and_a_damaged_one_named() {
-    let (cluster, reign) = TestCluster::of(1, 4, Compaction::default()).await;
+async fn saved_state_round_trips_and_damage_is_reported() {
+    let (cluster, term) = TestCluster::of(1, 4, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
-    submit_one(&leader, reign, 1).await.expect("committed");
-    let kept = leader.kept();
-    let document = kept.to_document().expect("encodes");
+    submit_one(&leader, term, 1).await.expect("committed");
+    let saved = leader.kept();
+    let document = saved.to_document().expect("encodes");
     assert!(document.starts_with(b"gantry state 1: cluster "));
     let read = KeptLog::from_document(&document, STATE_LEVELS).expect("reads it");
-    assert_eq!((read.last, &read.state), (kept.last, &kept.state));
+    assert_eq!((read.last, &read.state), (saved.last, &saved.state));
     let mut damaged = document.to_vec();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
@@ -101,7 +103,7 @@ async fn a_saved_state_is_read_again_and_a_damaged_one_named() {
     }
     // A log can only be created for a node that is in the saved cluster.
     let empty = DiskKind::Backend(Arc::new(FaultyDisk::in_memory()));
-    let stranger =
+    let unknown_node =
         gantry_store::StoreConfig { node: node(9), disk: empty, ..cluster.config(node(1)) };
-    read.begin_anew(&stranger, None).expect_err("no node of the cluster");
+    read.begin_anew(&unknown_node, None).expect_err("no node of the cluster");
 }

@@ -11,21 +11,21 @@ use crate::fixtures::{SOON, node, submit, submit_one};
 #[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
     for seed in 0..10 {
-        let (mut cluster, reign) = TestCluster::of(3, seed, Compaction::default()).await;
+        let (mut cluster, term) = TestCluster::of(3, seed, Compaction::default()).await;
         let leader = cluster.leader_but(&[]).await;
         for request in 0..20 {
-            submit_one(&leader, reign, request).await.expect("committed");
+            submit_one(&leader, term, request).await.expect("committed");
         }
         cluster.kill(leader.node());
-        let since = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         let next = cluster.leader_but(&[leader.node()]).await;
-        let reign = next.take_over(SOON).await.expect("takes over");
-        assert!(since.elapsed() < Duration::from_secs(2), "took {:?}", since.elapsed());
+        let term = next.take_over(SOON).await.expect("takes over");
+        assert!(start.elapsed() < Duration::from_secs(2), "took {:?}", start.elapsed());
         for request in 0..20 {
-            let id = submit_one(&next, reign, request).await.expect("answered");
+            let id = submit_one(&next, term, request).await.expect("answered");
             assert_eq!(u128::from(id.0), request + 1, "seed {seed}");
         }
-        let id = submit_one(&next, reign, 100).await.expect("committed");
+        let id = submit_one(&next, term, 100).await.expect("committed");
         assert_eq!(id, JobId(21));
 
         cluster.start(leader.node()).await;
@@ -35,18 +35,20 @@ async fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() 
 
 /// Simulates a voter whose log is an older copy.
 #[tokio::test(start_paused = true)]
-async fn a_voter_elects_nobody_who_lacks_what_it_has_acted_on() {
-    let (mut cluster, reign) = TestCluster::of(3, 6, Compaction::default()).await;
+async fn voter_rejects_candidates_that_lack_entries_it_has_acted_on() {
+    let (mut cluster, term) = TestCluster::of(3, 6, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
-    submit_one(&leader, reign, 1).await.expect("committed");
+    submit_one(&leader, term, 1).await.expect("committed");
     let last = leader.snapshot().revision;
     cluster.agree_at(last).await;
     let leader = leader.node();
     let others: Vec<_> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-    others.iter().for_each(|id| cluster.kill(*id));
+    for id in &others {
+        cluster.kill(*id);
+    }
     // Only the leader has this one.
     let cut_off = cluster.stores[&leader].clone();
-    let entry = cut_off.propose(submit(reign, 2), Duration::from_millis(100)).await;
+    let entry = cut_off.propose(submit(term, 2), Duration::from_millis(100)).await;
     assert!(matches!(entry, Err(ProposeError::Timeout { .. })), "{entry:?}");
     cluster.kill(leader);
 
@@ -57,65 +59,70 @@ async fn a_voter_elects_nobody_who_lacks_what_it_has_acted_on() {
     cluster.stores.insert(others[0], behind);
     cluster.start(others[1]).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let leads = |store: &Store| *store.leadership().borrow() == Leadership::Leader;
-    assert!(!cluster.stores.values().any(leads), "what was acted on would be lost");
+    let is_leader = |store: &Store| *store.leadership().borrow() == Leadership::Leader;
+    assert!(!cluster.stores.values().any(is_leader), "what was acted on would be lost");
     cluster.start(leader).await;
     assert_eq!(cluster.leader_but(&[]).await.node(), leader);
 }
 
 /// Two of three members are restored from old backups. The third has entries that they lack.
 #[tokio::test(start_paused = true)]
-async fn what_was_committed_is_not_replaced_by_holders_that_have_lost_it() {
-    let (mut cluster, reign) = TestCluster::of(3, 8, Compaction::default()).await;
+async fn committed_entries_are_not_overwritten_by_members_that_lost_them() {
+    let (mut cluster, term) = TestCluster::of(3, 8, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
     cluster.agree_at(leader.snapshot().revision).await;
     let ids = cluster.ids();
     let others: Vec<_> = ids.iter().copied().filter(|id| *id != leader.node()).collect();
     let old: Vec<_> = others.iter().map(|id| cluster.disks[id].backup()).collect();
     for request in 0..3 {
-        submit_one(&leader, reign, request).await.expect("committed");
+        submit_one(&leader, term, request).await.expect("committed");
     }
     let has_all = leader.node();
-    ids.iter().for_each(|id| cluster.kill(*id));
+    for id in &ids {
+        cluster.kill(*id);
+    }
     for (id, disk) in others.iter().zip(old) {
         cluster.disks.insert(*id, disk);
         cluster.start(*id).await;
     }
     let next = cluster.leader_but(&[]).await;
-    let reign = next.take_over(SOON).await.expect("takes over");
-    submit_one(&next, reign, 9).await.expect("committed");
+    let term = next.take_over(SOON).await.expect("takes over");
+    submit_one(&next, term, 9).await.expect("committed");
     cluster.start(has_all).await;
     let store = cluster.stores[&has_all].clone();
     tokio::time::timeout(SOON, store.ended()).await.expect("it takes no part");
-    let why = store.failure().expect("it says why");
-    assert!(why.contains("were committed") && why.contains("gantry state recover"), "{why}");
+    let reason = store.failure().expect("it says why");
+    assert!(
+        reason.contains("were committed") && reason.contains("gantry state recover"),
+        "{reason}"
+    );
     cluster.kill(has_all);
-    let kept = KeptLog::read(&cluster.config(has_all)).expect("nothing of it is lost");
-    assert_eq!(kept.state.last_job, JobId(3));
+    let saved = KeptLog::read(&cluster.config(has_all)).expect("nothing of it is lost");
+    assert_eq!(saved.state.last_job, JobId(3));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_cut_off_acknowledges_and_reads_nothing_and_follows_when_healed() {
-    let (cluster, reign) = TestCluster::of(3, 5, Compaction::default()).await;
+async fn partitioned_leader_serves_nothing_and_follows_after_healing() {
+    let (cluster, term) = TestCluster::of(3, 5, Compaction::default()).await;
     let old = cluster.leader_but(&[]).await;
-    submit_one(&old, reign, 1).await.expect("committed");
+    submit_one(&old, term, 1).await.expect("committed");
     cluster.network.isolate(old.node(), &cluster.ids());
 
-    let error = old.propose(submit(reign, 2), Duration::from_secs(3)).await.expect_err("no quorum");
+    let error = old.propose(submit(term, 2), Duration::from_secs(3)).await.expect_err("no quorum");
     assert!(matches!(error, ProposeError::Timeout { .. }), "{error:?}");
     // The lease has expired by now, so the old leader does not even accept a proposal.
-    let error = old.propose(submit(reign, 3), Duration::from_secs(1)).await.expect_err("no lease");
+    let error = old.propose(submit(term, 3), Duration::from_secs(1)).await.expect_err("no lease");
     assert_eq!(error, ProposeError::NotLeader { leader: None });
     old.read_index(Duration::from_secs(1)).await.expect_err("a read would be stale");
 
     let new = cluster.leader_but(&[old.node()]).await;
-    let reign = new.take_over(SOON).await.expect("takes over");
-    submit_one(&new, reign, 4).await.expect("committed");
+    let term = new.take_over(SOON).await.expect("takes over");
+    submit_one(&new, term, 4).await.expect("committed");
     cluster.network.heal();
     let mut leadership = old.leadership();
     let follows = Leadership::Follower { leader: Some(new.node()) };
-    leadership.wait_for(|now| *now == follows).await.expect("follows");
-    let last = submit_one(&new, reign, 5).await.expect("committed");
+    leadership.wait_for(|role| *role == follows).await.expect("follows");
+    let last = submit_one(&new, term, 5).await.expect("committed");
     cluster.agree_at(new.snapshot().revision).await;
     // Neither failed proposal was committed.
     let state = new.read_index(SOON).await.expect("the leader reads");
@@ -124,26 +131,26 @@ async fn a_leader_cut_off_acknowledges_and_reads_nothing_and_follows_when_healed
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_names_the_leader() {
-    let (cluster, reign) = TestCluster::of(3, 6, Compaction::default()).await;
+async fn follower_reports_the_leader() {
+    let (cluster, term) = TestCluster::of(3, 6, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
     let follower = &cluster.stores[&node(2)];
-    let named = Some(leader.node());
-    let error = follower.propose(submit(reign, 1), SOON).await.expect_err("follows");
-    assert_eq!(error, ProposeError::NotLeader { leader: named });
+    let leader_id = Some(leader.node());
+    let error = follower.propose(submit(term, 1), SOON).await.expect_err("follows");
+    assert_eq!(error, ProposeError::NotLeader { leader: leader_id });
     let error = follower.read_index(SOON).await.expect_err("follows");
-    assert!(matches!(error, StoreError::NotLeader { leader } if leader == named), "{error:?}");
+    assert!(matches!(error, StoreError::NotLeader { leader } if leader == leader_id), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
     let compaction = Compaction { snapshot_every: 40, keep: 5 };
-    let (mut cluster, reign) = TestCluster::of(3, 7, compaction).await;
+    let (mut cluster, term) = TestCluster::of(3, 7, compaction).await;
     let leader = cluster.leader_but(&[]).await;
     let away = node(3);
     cluster.kill(away);
     for request in 0..300 {
-        submit_one(&leader, reign, request).await.expect("committed");
+        submit_one(&leader, term, request).await.expect("committed");
     }
     assert_eq!(cluster.network.n_chunks(), 0);
     cluster.start(away).await;
@@ -151,7 +158,7 @@ async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
     assert!(cluster.network.n_chunks() > 0, "it came by entries");
 
     // The follower then continues with entries and survives a restart.
-    submit_one(&leader, reign, 1_000).await.expect("committed");
+    submit_one(&leader, term, 1_000).await.expect("committed");
     cluster.agree_at(leader.snapshot().revision).await;
     cluster.kill(away);
     cluster.start(away).await;
@@ -160,43 +167,44 @@ async fn a_follower_that_was_away_too_long_catches_up_by_a_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_comes_back_does_not_disturb_the_leader() {
-    let (cluster, reign) = TestCluster::of(3, 8, Compaction::default()).await;
+    let (cluster, term) = TestCluster::of(3, 8, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
-    submit_one(&leader, reign, 1).await.expect("committed");
-    let term = leader.term();
+    submit_one(&leader, term, 1).await.expect("committed");
+    let raft_term = leader.term();
     let away = &cluster.stores[&node(3)];
     cluster.network.isolate(away.node(), &cluster.ids());
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let asked = cluster.network.trace().iter().filter(|line| line.contains("pre-vote")).count();
-    assert!(asked > 3, "it asked {asked} times only");
-    assert_eq!(away.term(), term, "without a majority for it no term begins");
+    let n_pre_votes =
+        cluster.network.trace().iter().filter(|line| line.contains("pre-vote")).count();
+    assert!(n_pre_votes > 3, "it asked {n_pre_votes} times only");
+    assert_eq!(away.term(), raft_term, "a failed pre-vote must not start a new term");
 
     cluster.network.heal();
-    submit_one(&leader, reign, 2).await.expect("committed");
+    submit_one(&leader, term, 2).await.expect("committed");
     cluster.agree_at(leader.snapshot().revision).await;
-    assert_eq!(leader.term(), term);
+    assert_eq!(leader.term(), raft_term);
     assert_eq!(*leader.leadership().borrow(), Leadership::Leader);
 }
 
 #[tokio::test(start_paused = true)]
 async fn leadership_is_handed_over_at_once() {
-    let (cluster, reign) = TestCluster::of(3, 9, Compaction::default()).await;
+    let (cluster, term) = TestCluster::of(3, 9, Compaction::default()).await;
     let old = cluster.leader_but(&[]).await;
-    submit_one(&old, reign, 1).await.expect("committed");
-    let since = tokio::time::Instant::now();
+    submit_one(&old, term, 1).await.expect("committed");
+    let start = tokio::time::Instant::now();
     old.transfer_leadership(node(2), SOON).await.expect("handed over");
-    assert!(since.elapsed() < Duration::from_millis(200), "took {:?}", since.elapsed());
+    assert!(start.elapsed() < Duration::from_millis(200), "took {:?}", start.elapsed());
     let new = &cluster.stores[&node(2)];
     assert_eq!(*new.leadership().borrow(), Leadership::Leader);
-    let reign = new.take_over(SOON).await.expect("takes over");
-    assert_eq!(submit_one(new, reign, 1).await, Ok(JobId(1)));
-    let error = old.propose(submit(reign, 2), SOON).await.expect_err("gave way");
+    let term = new.take_over(SOON).await.expect("takes over");
+    assert_eq!(submit_one(new, term, 1).await, Ok(JobId(1)));
+    let error = old.propose(submit(term, 2), SOON).await.expect_err("gave way");
     assert_eq!(error, ProposeError::NotLeader { leader: Some(node(2)) });
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_answer_is_not_handed_leadership() {
-    let (cluster, reign) = TestCluster::of(3, 9, Compaction::default()).await;
+async fn leadership_is_not_transferred_to_an_unresponsive_member() {
+    let (cluster, term) = TestCluster::of(3, 9, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
     let other = cluster.stores.keys().copied().find(|id| *id != leader.node()).expect("of three");
     leader.check_fit_to_lead(other).expect("it answers");
@@ -208,28 +216,28 @@ async fn who_does_not_answer_is_not_handed_leadership() {
     let error = leader.transfer_leadership(node(7), SOON).await.expect_err("nobody");
     assert!(matches!(error, StoreError::NotFit { .. }), "{error}");
     // The leader is unchanged.
-    submit_one(&leader, reign, 1).await.expect("committed");
+    submit_one(&leader, term, 1).await.expect("committed");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_failed_disk_is_replaced() {
-    let (cluster, reign) = TestCluster::of(3, 10, Compaction::default()).await;
+    let (cluster, term) = TestCluster::of(3, 10, Compaction::default()).await;
     let old = cluster.leader_but(&[]).await;
-    submit_one(&old, reign, 1).await.expect("committed");
+    submit_one(&old, term, 1).await.expect("committed");
     cluster.disks[&old.node()].fail_syncs(true);
-    let error = old.propose(submit(reign, 2), SOON).await.expect_err("fails");
+    let error = old.propose(submit(term, 2), SOON).await.expect_err("fails");
     assert!(matches!(error, ProposeError::Storage { .. }), "{error:?}");
     let new = cluster.leader_but(&[old.node()]).await;
-    let reign = new.take_over(SOON).await.expect("takes over");
-    assert_eq!(submit_one(&new, reign, 1).await, Ok(JobId(1)));
+    let term = new.take_over(SOON).await.expect("takes over");
+    assert_eq!(submit_one(&new, term, 1).await, Ok(JobId(1)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_of_all_at_once_keeps_everything() {
-    let (mut cluster, reign) = TestCluster::of(3, 11, Compaction::default()).await;
+    let (mut cluster, term) = TestCluster::of(3, 11, Compaction::default()).await;
     let leader = cluster.leader_but(&[]).await;
     for request in 0..10 {
-        submit_one(&leader, reign, request).await.expect("committed");
+        submit_one(&leader, term, request).await.expect("committed");
     }
     for id in cluster.ids() {
         cluster.kill(id);
@@ -238,8 +246,8 @@ async fn a_restart_of_all_at_once_keeps_everything() {
         cluster.start(id).await;
     }
     let leader = cluster.leader_but(&[]).await;
-    let reign = leader.take_over(SOON).await.expect("takes over");
-    assert_eq!(submit_one(&leader, reign, 9).await, Ok(JobId(10)));
+    let term = leader.take_over(SOON).await.expect("takes over");
+    assert_eq!(submit_one(&leader, term, 9).await, Ok(JobId(10)));
     cluster.agree_at(leader.snapshot().revision).await;
 }
 
@@ -262,17 +270,18 @@ async fn a_request_for_another_node_or_of_another_version_is_refused() {
 
 /// The first entries of a cluster say that its founder is the only voter.
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_gets_its_log_anew_leads_nobody_with_the_beginning_of_it() {
+async fn founder_that_rejoins_does_not_lead_with_a_partial_log() {
     let (mut cluster, _) = TestCluster::of(2, 31, Compaction::default()).await;
-    let [founder, other] = [node(1), node(2)];
+    let founder = node(1);
+    let other = node(2);
     let first = cluster.stores[&founder].clone();
     first.transfer_leadership(other, SOON).await.expect("the other leads");
     let leader = cluster.leader_but(&[founder]).await;
-    let reign = leader.take_over(SOON).await.expect("takes over");
+    let term = leader.take_over(SOON).await.expect("takes over");
     leader.change_voters([other].into(), SOON).await.expect("the founder votes no more");
     leader.remove_learner(founder, SOON).await.expect("nor does it hold the log");
     for request in 0..50 {
-        submit_one(&leader, reign, request).await.expect("committed");
+        submit_one(&leader, term, request).await.expect("committed");
     }
     cluster.kill(founder);
     cluster.start_anew(founder).await;
@@ -287,8 +296,8 @@ async fn a_founder_that_gets_its_log_anew_leads_nobody_with_the_beginning_of_it(
             cluster.start(founder).await;
         }
         tokio::time::sleep(SOON).await;
-        let now = *cluster.stores[&founder].leadership().borrow();
-        assert!(matches!(now, Leadership::Follower { .. }), "restarts: {restarts}, {now:?}");
+        let role = *cluster.stores[&founder].leadership().borrow();
+        assert!(matches!(role, Leadership::Follower { .. }), "restarts: {restarts}, {role:?}");
     }
     leader.change_voters([founder, other].into(), SOON).await.expect_err("it has a part only");
 
@@ -302,7 +311,7 @@ async fn a_founder_that_gets_its_log_anew_leads_nobody_with_the_beginning_of_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_holder_that_dies_does_not_hold_up_the_others() {
+async fn dead_learner_does_not_block_membership_changes() {
     let (mut cluster, _) = TestCluster::of(3, 32, Compaction::default()).await;
     let leader = cluster.leader_but(&[node(3)]).await;
     leader.change_voters([node(1), node(2)].into(), SOON).await.expect("it votes no more");
@@ -310,8 +319,8 @@ async fn a_new_holder_that_dies_does_not_hold_up_the_others() {
     cluster.kill(node(3));
     cluster.start_anew(node(3)).await;
     cluster.network.cut_after(node(3), 3);
-    let began = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     leader.add_learner(node(3), 100 * SOON).await.expect_err("it is gone");
-    assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
+    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
     leader.remove_learner(node(3), SOON).await.expect("it can be taken out at once");
 }

@@ -35,19 +35,19 @@ fn templates(bytes: &[u8], levels: Levels) -> Vec<DiskTemplate> {
 }
 
 #[test]
-fn a_word_that_a_reader_does_not_know_is_refused_by_the_level_that_it_came_with() {
+fn unknown_variant_from_a_newer_level_is_reported_as_a_level_error() {
     let known = snapshot(STATE_LEVEL, &[DiskTemplate::SharedFile]);
     assert_eq!(templates(&known, STATE_LEVELS), [DiskTemplate::SharedFile]);
     // The same snapshot from a newer release, with a higher level and an unknown template.
-    let mut later = snapshot(STATE_LEVEL + 1, &[DiskTemplate::SharedFile]).to_vec();
-    let word = b"sharedfile";
-    while let Some(at) = later.windows(word.len()).position(|part| part == word) {
-        later[at..at + word.len()].copy_from_slice(b"holography");
+    let mut newer = snapshot(STATE_LEVEL + 1, &[DiskTemplate::SharedFile]).to_vec();
+    let template = b"sharedfile";
+    while let Some(offset) = newer.windows(template.len()).position(|part| part == template) {
+        newer[offset..offset + template.len()].copy_from_slice(b"holography");
     }
-    let end = later.len() - SUM_BYTES;
-    let sum = file_sum(&later[..end]);
-    later[end..].copy_from_slice(&sum);
-    let error = decode_head(&later, STATE_LEVELS).expect_err("not known");
+    let end = newer.len() - SUM_BYTES;
+    let sum = file_sum(&newer[..end]);
+    newer[end..].copy_from_slice(&sum);
+    let error = decode_head(&newer, STATE_LEVELS).expect_err("not known");
     let DiskError::Level { source, .. } = &error else { panic!("{error}") };
     assert_eq!(*source, LevelError::TooNew { found: STATE_LEVEL + 1, known: STATE_LEVEL });
 }
