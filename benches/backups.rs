@@ -1,8 +1,8 @@
-//! What does a backup cost: the first one beside restic and borg, and the next one after a change?
+//! Benchmarks a first backup against restic and borg, and an incremental backup after a change.
 //!
-//! The first is of a stopped guest, so that all three read the same cached file and write to the
-//! same disk. The file has the programs and documents of this machine. The next is of a running
-//! guest; QEMU writes to its disk in blocks of 4 KiB, spread evenly, which is the worst case.
+//! The first backup is of a stopped guest, so that all three tools read the same cached file and
+//! write to the same disk. The file contains this machine's `/usr`. The incremental backup is of a
+//! running guest, after QEMU has written evenly spread 4 KiB blocks, which is the worst case.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -21,7 +21,7 @@ use crate::voters_rig::Voters;
 
 const FIRST_MIB: u64 = 1024;
 
-/// MiB for each second of CPU, of the daemon and of the programs that `work` waits for.
+/// MiB per CPU second, counting the daemon and the programs that `work` waits for.
 fn rate(rig: &Rig, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let before = rig.0.cpu_us()? + children_cpu_us()?;
     work()?;
@@ -112,7 +112,7 @@ async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
     ["read", "sent"].into_iter().map(figure).collect()
 }
 
-/// It needs 41 GiB of space, or 3 GiB if it is quick.
+/// Needs 41 GiB of free space, or 3 GiB with `--quick`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let rig = Rig(Voters::start(1).await?);

@@ -1,6 +1,6 @@
-//! Other processes: the harness itself as the far side of a question, and programs under test.
+//! Child processes and their CPU and memory usage.
 //!
-//! Owns their start, their end, and what the kernel counts of them.
+//! A child is either a program under test or the harness itself, acting as a benchmark's peer.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
@@ -12,10 +12,10 @@ use nix::sys::time::TimeValLike as _;
 
 use crate::{idle_actor, quinn_peer, remote_ask, udp_peer};
 
-/// Runs as the far side: `serve` and these words. Ends when standard input does.
+/// Runs the peer that `args`, the arguments after `serve`, select. Returns when stdin is closed.
 ///
 /// # Errors
-/// When the words are not known, or what they name fails.
+/// If the arguments are unknown or the peer fails.
 pub fn serve(words: &[String]) -> anyhow::Result<()> {
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["udp"] => udp_peer::serve(),
@@ -26,17 +26,17 @@ pub fn serve(words: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// Tells the parent one line.
+/// Sends one line to the parent.
 #[expect(clippy::print_stdout, reason = "standard output leads to the parent")]
 pub(crate) fn tell_parent(line: &str) -> anyhow::Result<()> {
     println!("{line}");
     std::io::stdout().flush().context("tell the parent")
 }
 
-/// Blocks until the parent has gone or wants this process to end.
+/// Blocks until the parent exits or closes this process's stdin.
 pub(crate) fn wait_for_parent() {
     let mut rest = Vec::new();
-    // A broken pipe is an end as well.
+    // A read error also means that the parent is gone.
     let _end = std::io::stdin().read_to_end(&mut rest);
 }
 
@@ -45,15 +45,15 @@ pub(crate) fn command(program: &Path) -> Command {
     Command::new(program)
 }
 
-/// A process that ends with this value.
+/// A peer process, which is killed on drop.
 pub(crate) struct Served {
     child: Child,
-    /// What it told first.
+    /// The first line that the process printed.
     pub(crate) line: String,
 }
 
 impl Served {
-    /// Starts the harness as the far side, and waits for its first line.
+    /// Starts the harness as a peer and waits for its first line.
     pub(crate) fn start(words: &[&str]) -> anyhow::Result<Self> {
         let mut command = command(&std::env::current_exe().context("find the harness")?);
         command.arg("serve").args(words).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -68,7 +68,7 @@ impl Served {
         Ok(served)
     }
 
-    /// What its threads have used of the processors.
+    /// CPU time of all threads of the process.
     pub(crate) fn cpu_us(&self) -> anyhow::Result<f64> {
         cpu_us(self.child.id())
     }
@@ -83,22 +83,22 @@ impl Drop for Served {
     }
 }
 
-/// What all threads of a process have used of the processors, also those that have ended: exact,
-/// unlike the ticks of `/proc/<pid>/stat`.
+/// CPU time of a process, including threads that have exited. It is exact, unlike the ticks in
+/// `/proc/<pid>/stat`.
 pub(crate) fn cpu_us(pid: u32) -> anyhow::Result<f64> {
     let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into()?));
     let used = clock.and_then(|clock| clock.now()).with_context(|| format!("process {pid}"))?;
     Ok(std::time::Duration::from(used).as_secs_f64() * 1e6)
 }
 
-/// Resident memory of a process, without the pages of its program.
+/// Anonymous resident memory of a process, which excludes the pages of its binary.
 pub(crate) fn resident_kib(pid: u32) -> anyhow::Result<u64> {
     let text = crate::harness::read(Path::new(&format!("/proc/{pid}/status")))?;
     let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 
-/// What all ended and awaited children have used, user and system.
+/// User and system CPU time of all children that have been waited for.
 pub(crate) fn children_cpu_us() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN).context("getrusage")?;
     Ok((usage.user_time().num_microseconds() + usage.system_time().num_microseconds()) as f64)

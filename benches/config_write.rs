@@ -1,14 +1,14 @@
-//! Does a change of the configuration cost more in a larger cluster?
+//! Benchmarks whether a configuration change costs more in a larger cluster.
 //!
-//! The change is a shutdown and a start of one fake guest, each of which marks the instance in the
-//! configuration. Beside it runs the job that changes nothing.
+//! The change is a shutdown or a start of one fake guest, each of which updates the instance in the
+//! configuration. A no-op job is measured for comparison.
 
 use crate::daemon_rig::{Rig, block_on, no_op, start, stop};
 use crate::harness::{Budget, Figure, Options, median};
 
 const INSTANCES: usize = 1_000;
 const GROUP: usize = 5;
-/// Independent of the number of objects, within what two runs of the same differ on a busy machine.
+/// The cost must not depend on the cluster size. This margin covers the noise on a busy machine.
 const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
@@ -40,7 +40,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-/// Change, its CPU, no-op.
+/// Returns the latency of a change (ms), its CPU time (µs) and the latency of a no-op job (ms).
 async fn pass(rig: &Rig) -> anyhow::Result<[f64; 3]> {
     let mut changes = Vec::new();
     let mut no_ops = Vec::new();

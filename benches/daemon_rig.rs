@@ -1,4 +1,4 @@
-//! A cluster of one node: the `gantry` binary beside the harness, on a real disk, on loopback.
+//! A single-node cluster fixture that runs the real `gantry` binary on a real disk over loopback.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -25,31 +25,31 @@ use crate::harness::read;
 use crate::timed_jobs::{many_jobs_ms, one_job_ms};
 
 pub(crate) const NODE: &str = "node1.bench";
-/// Names the directory below which the state is kept, and so the disk that is measured.
+/// Environment variable that sets the state's parent directory, and thus the disk to measure.
 const DIR_VARIABLE: &str = "GANTRY_BENCH_DIR";
-/// A daemon on a slow disk starts within this; else something is wrong.
+/// Long enough for a daemon to start on a slow disk.
 const START_WAIT: Duration = Duration::from_secs(30);
-/// Between looks for a daemon that starts.
+/// Interval for checking whether the daemon has started.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a client process has cost.
+/// CPU time and wall time of a client process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     pub(crate) cpu_ms: f64,
     pub(crate) wall_ms: f64,
 }
 
-/// The cluster; its daemon ends with this value.
+/// A running single-node cluster. Its daemon is stopped on drop.
 pub(crate) struct Rig {
     pub(crate) client: Client,
     daemon: Child,
     binary: PathBuf,
-    /// Last: it is removed when the daemon has ended.
+    /// Declared last, so that it is removed after the daemon has stopped.
     dir: TempDir,
 }
 
 impl Rig {
-    /// Makes a cluster and starts its daemon.
+    /// Initialises a cluster and starts its daemon.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         let binary = gantry()?;
         let dir = place()?;
@@ -70,7 +70,7 @@ impl Rig {
         let mut daemon = command(&binary)
             .args(["daemon", "--state-dir"])
             .arg(&state)
-            // As its unit for systemd does (`gantry install`).
+            // The same as in the systemd unit that `gantry install` writes.
             .env("MALLOC_ARENA_MAX", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -91,7 +91,7 @@ impl Rig {
         self.dir.path().join("state")
     }
 
-    /// On the disk that the daemon writes to.
+    /// A directory on the disk that the daemon writes to.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -101,12 +101,12 @@ impl Rig {
         Ok(resident_kib(self.daemon.id())? as f64 / 1024.0)
     }
 
-    /// What the daemon has used of the processors.
+    /// CPU time of the daemon.
     pub(crate) fn daemon_cpu_us(&self) -> anyhow::Result<f64> {
         crate::child::cpu_us(self.daemon.id())
     }
 
-    /// Runs a command of the binary to its end and says what the process cost.
+    /// Runs a `gantry` command to completion and returns its cost.
     pub(crate) fn cost_of(&self, words: &[&str]) -> anyhow::Result<Cost> {
         let start = Instant::now();
         let before = children_cpu_us()?;
@@ -133,7 +133,7 @@ impl Rig {
         many_jobs_ms(&self.client, ops).await
     }
 
-    /// Makes fake diskless instances that run, numbered from `from`.
+    /// Creates and starts `n` fake diskless instances, numbered from `from`.
     pub(crate) async fn add_instances(&self, from: usize, n: usize) -> anyhow::Result<f64> {
         let ops = (from..from + n).map(create).collect::<anyhow::Result<_>>()?;
         self.many_jobs_ms(ops).await
@@ -150,7 +150,7 @@ impl Drop for Rig {
     }
 }
 
-/// The binary beside the harness.
+/// The path of the `gantry` binary next to the harness.
 pub(crate) fn gantry() -> anyhow::Result<PathBuf> {
     let harness = std::env::current_exe().context("find the harness")?;
     let binary = harness.with_file_name("gantry");
@@ -160,7 +160,7 @@ pub(crate) fn gantry() -> anyhow::Result<PathBuf> {
     Ok(binary)
 }
 
-/// A directory on the disk that is to be measured.
+/// Creates a temporary directory on the disk to measure.
 pub(crate) fn place() -> anyhow::Result<TempDir> {
     Ok(match std::env::var_os(DIR_VARIABLE) {
         Some(parent) => tempfile::tempdir_in(parent)?,
@@ -168,9 +168,9 @@ pub(crate) fn place() -> anyhow::Result<TempDir> {
     })
 }
 
-/// An address on loopback.
+/// Finds an unused loopback address.
 pub(crate) fn free_address() -> anyhow::Result<String> {
-    // Free a moment ago; nobody else on this machine takes ports from this range in order.
+    // The port is released again, but ephemeral ports are random, so a collision is unlikely.
     Ok(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.to_string())
 }
 
@@ -197,13 +197,13 @@ fn create(number: usize) -> anyhow::Result<OpRequest> {
         pnode: Some(NodeName::new(NODE)?),
         beparams: BackendOverrides { maxmem: small, minmem: small, ..BackendOverrides::default() },
         os_type: Some("noop".to_owned()),
-        // A mebibyte each, so that 20,000 fit; the least that a policy can ask for is four.
+        // One MiB each, so that 20,000 fit. The smallest size that a policy can allow is four.
         ignore_ipolicy: true,
         ..InstanceCreate::new(instance_name(number)?, DiskTemplate::Diskless)
     }))
 }
 
-/// The job that stops a fake instance, which marks it as down in the configuration.
+/// The opcode that stops a fake instance and marks it as down in the configuration.
 pub(crate) fn stop(number: usize) -> anyhow::Result<OpRequest> {
     Ok(OpRequest::from(InstanceShutdown {
         instance_name: instance_name(number)?,
@@ -214,17 +214,17 @@ pub(crate) fn stop(number: usize) -> anyhow::Result<OpRequest> {
     }))
 }
 
-/// The job that starts it.
+/// The opcode that starts a fake instance.
 pub(crate) fn start(number: usize) -> anyhow::Result<OpRequest> {
     Ok(OpRequest::from(InstanceStartup::new(instance_name(number)?)))
 }
 
-/// The job that does nothing for a millisecond, and takes no lock.
+/// An opcode that sleeps for a millisecond and takes no locks.
 pub(crate) fn no_op() -> OpRequest {
     OpRequest::from(TestDelay { duration: Millis(1).into(), ..TestDelay::default() })
 }
 
-/// A runtime like that of a client process.
+/// Runs `work` on a runtime like that of a client process.
 pub(crate) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }

@@ -1,7 +1,7 @@
-//! What does it cost to copy a disk to another node, beside Ganeti's `dd | socat | dd` with TLS?
+//! Benchmarks a disk copy to another node against Ganeti's `dd | socat | dd` with TLS.
 //!
-//! Both copy the same file over loopback and flush it. Gantry also reads the copy back. The CPU
-//! time is that of the daemons, and of all four programs.
+//! Both copy the same file over loopback and flush it. Gantry also reads the copy back. CPU time
+//! is measured for Gantry's daemons and for all four programs of the pipeline.
 
 use std::io::Read as _;
 use std::os::unix::fs::FileExt as _;
@@ -42,7 +42,7 @@ fn disk_of(rig: &Voters, name: &str) -> anyhow::Result<PathBuf> {
     Ok(listed[0]["disk.logical_ids"][0][1].as_str().context("no path of the disk")?.into())
 }
 
-/// An instance with random data in every `nth` MiB of its disk.
+/// Adds an instance with random data in every `nth` MiB of its disk.
 fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
     let words = format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
     rig.gantry(

@@ -1,7 +1,7 @@
-//! How do the creation and the list of instances compare with an earlier commit?
+//! Benchmarks instance creation and listing against an earlier commit.
 //!
-//! [`FOLDER_VARIABLE`] names the folder with that commit's `gantry` and `gantry-benches`. Each
-//! harness measures its own program, because the protocols differ; they take turns.
+//! [`FOLDER_VARIABLE`] names the directory with that commit's `gantry` and `gantry-benches`. Each
+//! harness measures its own binary, because the protocols differ. The two run alternately.
 
 use std::path::{Path, PathBuf};
 
@@ -13,10 +13,10 @@ use crate::harness::{Budget, Figure, Options};
 
 const FOLDER_VARIABLE: &str = "GANTRY_BENCH_EARLIER";
 
-/// A figure of another question.
+/// A result of another benchmark that is compared between the commits.
 struct Compared {
     question: &'static str,
-    /// The beginning and the end of its name; the number of instances is between them.
+    /// Prefix and suffix of the result's name. The number of instances is between them.
     what: (&'static str, &'static str),
     unit: &'static str,
     n_passes: usize,
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// The name and the value of the figure.
+/// Runs the benchmark with `harness`, and returns the name and the value of the result.
 fn measure(harness: &Path, of: &Compared, options: &Options) -> anyhow::Result<(String, f64)> {
     let mut command = command(harness);
     command.args([of.question, "--json"]).args(options.quick.then_some("--quick"));

@@ -1,4 +1,4 @@
-//! Does a user's job take longer while 1,000 jobs of another user wait for one lock?
+//! Benchmarks a user's job latency while 1,000 jobs of another user wait for one lock.
 
 use anyhow::ensure;
 use gantry_model::messages::{TENANT_SOURCE, USER_SOURCE};
@@ -52,7 +52,7 @@ async fn job_ms(rig: &Rig) -> anyhow::Result<f64> {
     Ok(median(&times))
 }
 
-/// As the gateway marks it.
+/// Adds the user and the tenant to the reason trail, as the gateway does.
 fn of_tenant(mut op: OpRequest, name: &str) -> OpRequest {
     for (source, text) in [(USER_SOURCE, name), (TENANT_SOURCE, "")] {
         op.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });

@@ -1,4 +1,4 @@
-//! What the disk itself takes: a small record appended and made durable.
+//! Baseline for disk latency: appending a small record and syncing it.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
@@ -13,7 +13,7 @@ const RECORD: [u8; 200] = [7; 200];
 pub(crate) struct FsyncFloor(File);
 
 impl FsyncFloor {
-    /// In this directory, which must be on the disk in question.
+    /// Creates the file in `dir`, which must be on the disk to measure.
     pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join("floor");
         let file = OpenOptions::new().append(true).create(true).open(&path);

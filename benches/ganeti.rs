@@ -1,8 +1,8 @@
-//! What do the same commands take with a real Ganeti, on the same machine, in the same run?
+//! Benchmarks the same commands against a real Ganeti on the same machine.
 //!
-//! The Ganeti is the operator's: [`PREFIX_VARIABLE`] holds the words that lead to its master, such
-//! as `nsenter … --`; without it the commands run here, if there are any. Nothing of it is changed
-//! but its queue of jobs. Where there is none, the question says so and has no figures.
+//! The operator provides the Ganeti cluster. [`PREFIX_VARIABLE`] holds a command prefix that
+//! reaches its master, such as `nsenter … --`; without it the commands run locally. Only Ganeti's
+//! job queue is changed. If there is no Ganeti, the benchmark is skipped.
 
 use std::path::Path;
 
@@ -13,10 +13,10 @@ use crate::child::{children_cpu_us, command};
 use crate::daemon_rig::{Cost, Rig, block_on};
 use crate::harness::{Figure, Options};
 
-/// Words before each command of Ganeti, separated by spaces.
+/// Environment variable with a space-separated prefix for each Ganeti command.
 const PREFIX_VARIABLE: &str = "GANTRY_BENCH_GANETI";
 
-/// A command of both: the words after `gnt-`, which are noun and verb of ours.
+/// Commands that both programs have, without the leading `gnt-` or `gantry`.
 const COMMANDS: [&str; 7] = [
     "instance list",
     "node list",
@@ -24,7 +24,7 @@ const COMMANDS: [&str; 7] = [
     "cluster info",
     "cluster getmaster",
     "debug locks",
-    // The shortest job there is: from submission to its end.
+    // The shortest possible job, from submission to completion.
     "debug delay 0.001",
 ];
 
@@ -67,7 +67,7 @@ struct Ganeti {
 }
 
 impl Ganeti {
-    /// The one that was named, or the one that is installed here and has a cluster.
+    /// Finds the cluster that the prefix reaches, or else a local one.
     fn find() -> anyhow::Result<Option<Self>> {
         let named = std::env::var(PREFIX_VARIABLE).unwrap_or_default();
         let prefix: Vec<String> = named.split_whitespace().map(str::to_owned).collect();

@@ -1,9 +1,10 @@
-//! What does Gantry add to QEMU: to the start of a guest, to the downtime of its migration, and in
-//! memory for each guest?
+//! Measures what Gantry adds to plain QEMU: guest start time, migration downtime and memory per
+//! guest.
 //!
-//! The guest is the tiny one, emulated on both sides. A start ends when the guest has counted its
-//! boot on its disk. The downtime is from QEMU's event `STOP` on the source to `RESUME` on the
-//! target; both QEMUs connect a second monitor to the harness for that.
+//! Both Gantry and plain QEMU run the tiny test guest under emulation. A start is complete when
+//! the guest has incremented the boot counter on its disk. Downtime lasts from QEMU's `STOP` event
+//! on the source to `RESUME` on the target. To report these events, both QEMU processes connect an
+//! extra monitor to the harness.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -26,10 +27,10 @@ const QEMU: &str = "/usr/bin/qemu-system-x86_64";
 pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
 const N_GUESTS: usize = 200;
 
-/// Nothing here takes as long unless it has failed.
+/// Only reached if something has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Ends its guests, which would outlive the daemons.
+/// A cluster that stops its guests on drop, because they would outlive the daemons.
 pub(crate) struct Rig(pub(crate) Voters);
 
 impl Drop for Rig {
@@ -43,7 +44,7 @@ impl Rig {
         self.0.gantry(0, &line.split(' ').collect::<Vec<_>>())
     }
 
-    /// Returns the path of its disk, if it has one.
+    /// Adds an instance and returns the path of its disk, if it has one.
     pub(crate) fn add(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
         self.run(&format!(
             "instance add {disk} -o noop --no-install --no-start --no-nics --ignore-ipolicy -n {} \
@@ -56,7 +57,7 @@ impl Rig {
     }
 }
 
-/// QEMU alone; it ends with this value.
+/// A QEMU process started without Gantry. It is killed on drop.
 struct Bare(Child);
 
 impl Bare {
@@ -75,7 +76,7 @@ impl Drop for Bare {
     }
 }
 
-/// Milliseconds from `start` until the guest has booted, and what `start` has returned.
+/// Calls `start`, and returns the milliseconds until the guest has booted and `start`'s result.
 async fn boot<T>(
     disk: &Path,
     start: impl FnOnce() -> anyhow::Result<T>,
@@ -124,7 +125,7 @@ impl Monitor {
         }
     }
 
-    /// When it happened, in milliseconds.
+    /// Waits for the QMP event `name` and returns its timestamp in milliseconds.
     async fn event(&mut self, name: &str) -> anyhow::Result<f64> {
         let said = self.until(|said| said["event"] == name).await?;
         let part = |unit: &str| said["timestamp"][unit].as_f64().context("no time in an event");
@@ -179,7 +180,7 @@ async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Res
     Ok(figure.budget(Budget::RatioMax(1.5)))
 }
 
-/// The guests are paused, because two cores cannot emulate that many.
+/// Measures the daemon's memory per guest. Guests stay paused: two cores cannot emulate that many.
 fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
     let names: Vec<_> = (0..n_guests).map(|number| format!("idle{number}")).collect();
     names.iter().try_for_each(|name| rig.add(name, "-t diskless").map(drop))?;
@@ -192,7 +193,7 @@ fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
     Ok(Figure::alone(what, "KiB", each).budget(Budget::Max(20.0)))
 }
 
-/// As much as Debian's cloud image has: 1 GiB of data on a disk of 3.
+/// Writes an image the size of Debian's cloud image: 1 GiB of data on a 3 GiB disk.
 fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
     let file = File::create(path)?;
     let data = vec![0xa5; 1 << 20];
@@ -202,8 +203,8 @@ fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
     Ok(file.sync_all()?)
 }
 
-/// How long does it take to create a guest from an image that its node has? The command returns
-/// when the guest executes. The budget is for a file system that can clone, such as XFS.
+/// Measures the time to create a guest from an image that its node already has. The command returns
+/// once the guest is running. The budget assumes a file system with reflinks, such as XFS.
 pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let rig = Rig(Voters::start(1).await?);

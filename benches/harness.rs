@@ -1,4 +1,4 @@
-//! Passes, medians, budgets and the table.
+//! The benchmark harness: options, statistics, budgets and the result table.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -7,37 +7,37 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-/// How much is measured.
+/// Controls how much work the benchmarks do.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Passes instead of the question's own number.
+    /// Overrides each benchmark's default number of passes.
     pub n_passes: Option<usize>,
-    /// A tenth of the work: shows that everything runs, not what it costs.
+    /// Does a tenth of the work. This checks that everything runs, but the figures mean little.
     pub quick: bool,
 }
 
 impl Options {
-    /// Passes to make where a question has its own number.
+    /// Returns the number of passes for a benchmark with the given default.
     pub(crate) fn passes(&self, usual: usize) -> usize {
         self.n_passes.unwrap_or(if self.quick { usual.div_ceil(10) } else { usual })
     }
 
-    /// Repetitions within a pass.
+    /// Returns the number of repetitions within a pass, given the benchmark's default.
     pub(crate) fn repeats(&self, usual: usize) -> usize {
         if self.quick { usual.div_ceil(10) } else { usual }
     }
 }
 
-/// A question and who answers it.
+/// A named benchmark.
 #[derive(Debug)]
 pub struct Question {
-    /// Its name on the command line.
+    /// The name that selects the benchmark on the command line.
     pub name: &'static str,
-    /// Measures.
+    /// Runs the benchmark and returns its figures.
     pub run: fn(&Options) -> anyhow::Result<Vec<Figure>>,
 }
 
-/// What a figure should be.
+/// The limit that a figure should meet.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Budget {
     /// The ratio to the peer is at most this.
@@ -50,30 +50,30 @@ pub enum Budget {
     Min(f64),
 }
 
-/// One line of the table.
+/// One measurement, shown as a row of the result table.
 #[derive(Clone, Debug)]
 pub struct Figure {
     /// What was measured.
     pub what: String,
-    /// Unit of the figure and of the peer's.
+    /// The unit of both our value and the peer's.
     pub unit: &'static str,
-    /// The subject: a median over passes.
+    /// Gantry's value, usually the median over all passes.
     pub ours: f64,
-    /// Who else was measured in the same passes, and its median.
+    /// The name and median of the baseline that was measured in the same passes.
     pub peer: Option<(&'static str, f64)>,
-    /// Median over passes of subject by peer.
+    /// The median over all passes of our value divided by the peer's.
     pub ratio: Option<f64>,
-    /// What design.md asks for.
+    /// The limit that the design sets.
     pub budget: Option<Budget>,
 }
 
 impl Figure {
-    /// A figure without a peer.
+    /// Creates a figure that has no baseline.
     pub(crate) fn alone(what: impl Into<String>, unit: &'static str, ours: f64) -> Self {
         Self { what: what.into(), unit, ours, peer: None, ratio: None, budget: None }
     }
 
-    /// A figure from passes: element `n` of both lists was measured in pass `n`.
+    /// Creates a figure from paired samples: element `n` of both lists was measured in pass `n`.
     pub(crate) fn of_passes(
         what: impl Into<String>,
         unit: &'static str,
@@ -88,12 +88,11 @@ impl Figure {
         }
     }
 
-    /// The same with a budget.
     pub(crate) fn budget(self, budget: Budget) -> Self {
         Self { budget: Some(budget), ..self }
     }
 
-    /// Whether the budget is kept; `None` without one.
+    /// Returns whether the figure meets its budget, or `None` if it has no budget.
     #[must_use]
     pub fn is_met(&self) -> Option<bool> {
         match self.budget? {
@@ -149,7 +148,7 @@ fn number(value: f64) -> String {
     }
 }
 
-/// All figures of a run, and the machine's state around it.
+/// All figures of a run, and the load average before and after it.
 #[derive(Debug)]
 pub struct Report {
     answers: Vec<(&'static str, Vec<Figure>)>,
@@ -157,29 +156,29 @@ pub struct Report {
 }
 
 impl Report {
-    /// Notes the load before the first question.
+    /// Starts a report and records the load average before the first benchmark.
     ///
     /// # Errors
-    /// When the system does not tell it.
+    /// Fails if `/proc/loadavg` cannot be read.
     pub fn begin() -> anyhow::Result<Self> {
         Ok(Self { answers: Vec::new(), load: vec![load()?] })
     }
 
-    /// Takes the answer to a question.
+    /// Adds the figures of one benchmark.
     pub fn add(&mut self, question: &'static str, figures: Vec<Figure>) {
         self.answers.push((question, figures));
     }
 
-    /// Notes the load after the last question.
+    /// Records the load average after the last benchmark.
     ///
     /// # Errors
-    /// When the system does not tell it.
+    /// Fails if `/proc/loadavg` cannot be read.
     pub fn end(&mut self) -> anyhow::Result<()> {
         self.load.push(load()?);
         Ok(())
     }
 
-    /// The lines of one question, as a table that is also Markdown.
+    /// Formats the figures of one benchmark as a Markdown table.
     #[must_use]
     pub fn table(question: &str, figures: &[Figure]) -> String {
         let head = [question, "figure", "peer", "ratio", "budget", "met"].map(str::to_owned);
@@ -200,13 +199,13 @@ impl Report {
         text
     }
 
-    /// What the machine did meanwhile.
+    /// Formats the load average before and after the run.
     #[must_use]
     pub fn machine(&self) -> String {
         format!("load before and after: {}", self.load.join("; "))
     }
 
-    /// The whole run.
+    /// Returns the whole report as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         let answers: serde_json::Map<String, Value> = self
@@ -223,12 +222,12 @@ fn load() -> anyhow::Result<String> {
     Ok(text.split_whitespace().take(3).collect::<Vec<_>>().join(" "))
 }
 
-/// The text of a file, or an error that names it.
+/// Reads a text file. The error includes the path.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
 }
 
-/// The value below which `percent` of all lie.
+/// Returns the value below which `percent` percent of `values` lie, or NaN if there are none.
 pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -236,19 +235,18 @@ pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     sorted.get((sorted.len() * percent / 100).min(last)).copied().unwrap_or(f64::NAN)
 }
 
-/// The middle one.
 pub(crate) fn median(values: &[f64]) -> f64 {
     percentile(values, 50)
 }
 
-/// Runs `work` and says how many nanoseconds each of `n` parts of it took.
+/// Runs `work`, which performs `n` operations, and returns the nanoseconds per operation.
 pub(crate) async fn ns_each(n: usize, work: impl Future<Output = ()>) -> f64 {
     let start = Instant::now();
     work.await;
     start.elapsed().as_nanos() as f64 / n as f64
 }
 
-/// Runs `work` and says how many microseconds it took.
+/// Runs `work` and returns the elapsed microseconds and its result.
 pub(crate) fn us_of<T>(work: impl FnOnce() -> T) -> (f64, T) {
     let start = Instant::now();
     let result = work();
@@ -261,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_ratio_is_the_median_of_ratios_within_passes() {
-        // The second pass ran on a machine ten times slower; the ratio does not see it.
+        // The second pass ran ten times slower on both sides, which must not affect the ratio.
         let figure =
             Figure::of_passes("x", "ns", &[20.0, 200.0, 22.0], ("peer", &[10.0, 100.0, 11.0]));
         assert_eq!(figure.ratio, Some(2.0));

@@ -1,6 +1,6 @@
-//! How many bytes does an actor that does nothing take?
+//! Measures the memory that an idle actor uses.
 //!
-//! Resident memory of a fresh process, before and after it has started so many.
+//! It compares the resident memory of a fresh process before and after spawning many actors.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::harness::{Budget, Figure, Options};
 
 const N_ACTORS: usize = 100_000;
 
-/// Spawned before they get a turn to start, so that the queue of spawns is not measured too.
+/// Actors spawned between two yields. Small, so that the queue of pending spawns is not measured.
 const AT_ONCE: usize = 100;
 
 const OURS: &str = "ours";
@@ -54,7 +54,7 @@ impl actix::Actor for PlainIdle {
     type Context = actix::Context<Self>;
 }
 
-/// Starts them, and tells the bytes of each.
+/// Runs in the child process: spawns `n` actors of one kind and reports the bytes per actor.
 pub(crate) fn serve(whose: &str, n: usize) -> anyhow::Result<()> {
     let whose = whose.to_owned();
     let kib = simulate(async move {
@@ -101,7 +101,7 @@ async fn ours(n: usize) -> anyhow::Result<u64> {
     Ok(kib)
 }
 
-/// By how much the process has grown after `n` spawns.
+/// Calls `spawn` `n` times and returns the growth of resident memory in KiB.
 async fn grown(
     n: usize,
     mut spawn: impl FnMut(usize) -> anyhow::Result<()>,

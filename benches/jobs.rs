@@ -1,14 +1,14 @@
-//! How long does a job that does nothing take, and how many of them fit into a second?
+//! Measures the latency and throughput of no-op jobs.
 //!
-//! A real daemon on a real disk; every job is durable at its submission, its start and its end. It
-//! contains a wait of one millisecond.
+//! It uses a real daemon on a real disk. Each job is made durable when it is submitted, when it
+//! starts and when it ends. The job itself waits for one millisecond.
 
 use crate::daemon_rig::{Rig, block_on, no_op};
 use crate::fsync_floor::FsyncFloor;
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
 const ONE_BY_ONE: usize = 200;
-/// Jobs and appends take turns in groups of so many.
+/// Jobs and appends alternate in groups of this size.
 const GROUP: usize = 10;
 const AT_ONCE: usize = 1_000;
 
@@ -51,7 +51,7 @@ async fn one_by_one(rig: &Rig, n: usize) -> anyhow::Result<Vec<Figure>> {
         }
         .budget(Budget::Max(10.0)),
         Figure::alone(format!("{what}, p99"), "ms", percentile(&jobs, 99)),
-        // A job waits for some of them: how slow the disk is at times is how slow jobs are.
+        // Each job waits for several appends, so the disk's tail latency explains the jobs'.
         Figure::alone("append and fdatasync, p99", "ms", percentile(&all_appends, 99)),
     ])
 }

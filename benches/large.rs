@@ -1,7 +1,7 @@
-//! Does a cluster of 20,000 instances still answer at once, and write as fast as an empty one?
+//! Measures whether a cluster of 20,000 instances reads quickly and writes as fast as an empty one.
 //!
-//! Two daemons: one with nothing, one with 20,000 fake instances, all running. In each pass both
-//! do the same, so what is compared is the number of objects alone.
+//! It runs two daemons: a nearly empty one, and one with 20,000 running fake instances. Both do the
+//! same work in each pass, so they differ only in the number of objects.
 
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::BackendOverrides;
@@ -10,20 +10,20 @@ use crate::daemon_rig::{Rig, block_on, instance_name, no_op, start, stop};
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;
-/// Instances that are added in one message. All at once would be more than the queue takes.
+/// Instances added per request. All of them at once would overflow the job queue.
 const BATCH: usize = 1_000;
-/// Changes in a pass.
+/// Rounds of configuration changes per pass.
 const GROUP: usize = 5;
 const CPU_MS_MAX: f64 = 200.0;
 const DEFAULT_CHANGE_MS_MAX: f64 = 20.0;
-/// As in `config_write`: within what two runs of the same differ.
+/// The allowed slowdown. As in `config_write`, it matches the noise between two identical runs.
 const GROWTH_MAX: f64 = 1.25;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let empty = Rig::start().await?;
         let large = Rig::start().await?;
-        // One of its own is changed.
+        // The write benchmark needs one instance to change.
         empty.add_instances(0, 1).await?;
         let n = options.repeats(INSTANCES);
         let mut of_batches = Vec::new();
@@ -59,6 +59,7 @@ async fn writes(
     options: &Options,
     n: usize,
 ) -> anyhow::Result<Vec<Figure>> {
+    // For each daemon: the medians of its configuration changes and of its no-op jobs.
     let mut all = [const { [const { Vec::new() }; 2] }; 2];
     let mut changes_of = [const { Vec::new() }; 2];
     for _ in 0..options.passes(20) {
@@ -90,7 +91,7 @@ async fn writes(
     ])
 }
 
-/// Every instance inherits the value, and is checked against the instance policy with it.
+/// Measures changing a cluster default, which rechecks every instance against the instance policy.
 async fn default_change(large: &Rig, options: &Options, n: usize) -> anyhow::Result<Figure> {
     let mut times = Vec::new();
     for vcpus in [2, 1].into_iter().cycle().take(options.passes(20)) {

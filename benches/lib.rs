@@ -1,10 +1,10 @@
-//! The harness: what Gantry costs, beside a peer that is measured in the same run.
+//! Benchmarks that compare Gantry with a baseline, the *peer*, measured in the same run.
 //!
-//! One file per question ([`QUESTIONS`]). Every question runs subject and peer in short interleaved
-//! passes, so that load on the machine and its drifting clock hit both alike; what counts is the
-//! median over passes of the ratio within a pass. Programs under test are started from the folder
-//! of the harness itself. Deliberately absent: judgement of correctness (the tests do that), and
-//! statistics beyond medians and percentiles. `RESULTS.md` holds the latest figures.
+//! Each benchmark has its own file and is listed in [`QUESTIONS`]. It runs Gantry and the peer in
+//! short interleaved passes, so that machine load and clock drift affect both alike. The result is
+//! the median of the per-pass ratios. The programs under test are taken from the directory of the
+//! harness binary. The benchmarks do not check correctness, and report only medians and
+//! percentiles. `RESULTS.md` holds the latest figures.
 
 mod backups;
 mod child;
@@ -41,7 +41,7 @@ mod voters_rig;
 pub use child::serve;
 pub use harness::{Budget, Figure, Options, Question, Report};
 
-/// Every question, in the order in which they are asked.
+/// All benchmarks, in the order in which they run.
 pub const QUESTIONS: &[Question] = &[
     Question { name: "local_tell", run: local_tell::run },
     Question { name: "local_ask", run: local_ask::run },

@@ -1,4 +1,4 @@
-//! What do commands that only look cost, and how large is the daemon that answers them?
+//! Measures the cost of read-only commands and the memory of the daemon that answers them.
 
 use crate::daemon_rig::{Cost, Rig, block_on, instance_name};
 use crate::harness::{Budget, Figure, Options, median};

@@ -1,4 +1,4 @@
-//! What does a question to an actor on the same thread cost?
+//! Measures the cost of an `ask` to an actor on the same thread.
 
 use crate::harness::{Budget, Figure, Options, ns_each};
 use crate::local_rig::{Add, PATIENCE, PlainAdd, Receivers, on_one_thread};

@@ -1,8 +1,7 @@
-//! Three receivers of the same message on one thread: our actor, a plain actix actor, a raw tokio
-//! task.
+//! A fixture with three receivers on one thread: our actor, a plain actix actor and a tokio task.
 //!
-//! All of them and their client are tasks of the control thread of one real node, as in a daemon. A
-//! root future would pay for a poll of the event queue at every wake-up.
+//! As in a daemon, the receivers and their client are tasks on the control thread of a real node.
+//! The client is not the root future, which would poll the event queue on every wake-up.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use gantry_wire::{Access, ActorPath, BootId, Message, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-/// No ask waits so long.
+/// Only reached if something has failed.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -65,7 +64,7 @@ impl actix::Handler<PlainAdd> for PlainSum {
     }
 }
 
-/// What the raw task receives: a number, and where the sum is wanted.
+/// A message to the raw task: the number to add, and an optional channel for the new sum.
 pub(crate) type RawAdd = (u64, Option<oneshot::Sender<u64>>);
 
 async fn raw_sum(mut queue: mpsc::UnboundedReceiver<RawAdd>) {
@@ -73,13 +72,13 @@ async fn raw_sum(mut queue: mpsc::UnboundedReceiver<RawAdd>) {
     while let Some((number, reply)) = queue.recv().await {
         sum += number;
         if let Some(reply) = reply {
-            // Who asked may be gone.
+            // The sender may have stopped waiting.
             let _gone = reply.send(sum);
         }
     }
 }
 
-/// Refs to the three.
+/// Handles to the three receivers.
 pub(crate) struct Receivers {
     pub(crate) ours: ActorRef<Add>,
     pub(crate) actix: actix::Addr<PlainSum>,
@@ -88,7 +87,7 @@ pub(crate) struct Receivers {
 
 impl Receivers {
     fn start(system: &System) -> anyhow::Result<Self> {
-        // The peers' queues have no bound either.
+        // Unbounded, like the queues of the other two receivers.
         let mailbox = MailboxLimits { messages: usize::MAX, bytes: usize::MAX };
         let options = SpawnOptions { mailbox, ..SpawnOptions::default() };
         let ours = system.spawn(ActorPath::new("/sum")?, options, Sum::default)?;
@@ -116,7 +115,7 @@ where
                 Ok(receivers) => Ok(work(receivers).await),
                 Err(error) => Err(error),
             };
-            // The receiver waits for it below.
+            // Cannot fail, because the receiver waits below.
             let _received = tell.send(answer);
         });
     });

@@ -1,4 +1,4 @@
-//! What does a message to an actor on the same thread cost?
+//! Measures the cost of a `tell` to an actor on the same thread.
 
 use crate::harness::{Budget, Figure, Options, ns_each};
 use crate::local_rig::{Add, PATIENCE, PlainAdd, Receivers, on_one_thread};
@@ -25,7 +25,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// Each ends with an ask, so that all messages were handled.
+/// Each measurement ends with an `ask`, which ensures that all messages have been handled.
 async fn pass(to: &Receivers, n: usize) -> [f64; 3] {
     let ours = ns_each(n, async {
         for _ in 0..n {

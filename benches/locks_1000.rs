@@ -1,4 +1,4 @@
-//! How long does the lock table take to grant a set of 1,000 locks?
+//! Measures how long the lock table takes to grant and release a set of 1,000 locks.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -11,7 +11,7 @@ use gantry_model::jobs::locks::{LockChange, LockLevel, LockMember, LockMode, Loc
 use crate::harness::{Budget, Figure, Options, us_of};
 
 const SET: u64 = 1_000;
-/// Held by others meanwhile, in the larger table.
+/// Locks that other jobs hold in the second scenario.
 const HELD: u64 = 20_000;
 /// The job that is measured.
 const JOB: JobId = JobId(1_000_000);
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
 }
 
 fn name(number: u64) -> LockName {
-    // Spread, as ids are: names in order would flatter an ordered map.
+    // Scatter the names like real ids. Sequential names would favour an ordered map.
     let text = format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     LockName { level: LockLevel::Node, member: LockMember::One(text) }
 }

@@ -1,10 +1,10 @@
-//! Clusters for questions about placement, in the text format of Ganeti's tools.
+//! Generates clusters for the placement benchmarks, in the text format of Ganeti's htools.
 
 use std::fmt::Write as _;
 
 use fastrand::Rng;
 
-/// Memory, disk space in MiB and processors of the kinds of nodes.
+/// The node types: memory in MiB, disk space in MiB and number of CPUs.
 const NODES: [(u64, u64, u64); 3] =
     [(65_536, 2_000_000, 16), (131_072, 4_000_000, 32), (131_072, 2_000_000, 24)];
 
@@ -14,7 +14,7 @@ struct Node {
     free_disk_mib: u64,
 }
 
-/// So many instances on so many nodes of one group, unevenly: the first nodes are the fullest.
+/// Generates one node group with unevenly placed instances: the first nodes are the fullest.
 pub(crate) fn made_cluster(n_nodes: usize, n_instances: usize, seed: u64) -> String {
     let mut dice = Rng::with_seed(seed);
     let node = |at: usize| {

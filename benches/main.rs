@@ -1,11 +1,11 @@
-//! `gantry-benches [question ...] [--passes N] [--quick] [--json]`
+//! The benchmark runner: `gantry-benches [benchmark ...] [--passes N] [--quick] [--json]`.
 
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use gantry_benches::{Options, QUESTIONS, Question, Report, serve};
 
-/// The first argument by which the harness starts itself as the other process.
+/// The first argument with which the harness runs itself as a child process.
 const SERVE: &str = "serve";
 
 struct Wanted {
@@ -61,7 +61,7 @@ fn parse(words: &[String]) -> anyhow::Result<Wanted> {
     Ok(wanted)
 }
 
-/// Every question is asked even when one of them fails; the first failure is the program's.
+/// Runs every selected benchmark, even after one fails. Returns the first error.
 #[expect(clippy::print_stdout, reason = "its output is its purpose")]
 fn measure(wanted: &Wanted) -> anyhow::Result<()> {
     let mut failed = Ok(());

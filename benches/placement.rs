@@ -1,7 +1,7 @@
-//! What do placements cost, and how good are they, beside those of Ganeti's tools?
+//! Compares the cost and quality of Gantry's placement with Ganeti's htools.
 //!
-//! The peer is the Debian package `ganeti-htools`. Without it there are only our own figures, and a
-//! line says so. Clusters are made up; both sides read the same files.
+//! The peer is the Debian package `ganeti-htools`. If it is missing, the table says so and shows
+//! only our own figures. The clusters are generated, and both sides read the same files.
 
 use std::path::Path;
 
@@ -19,21 +19,21 @@ const HBAL: &str = "/usr/bin/hbal";
 const HSPACE: &str = "/usr/bin/hspace";
 const HROLLER: &str = "/usr/bin/hroller";
 
-/// How the peer, version 3.0.2, judges the start.
+/// Makes our tool score the initial cluster as the peer's version, 3.0.2, does.
 const PEER_RULES: &str = "--rules=3.0";
 const HAIL: &str = "/usr/lib/ganeti/iallocators/hail";
 
-/// Nodes and instances of the clusters that both sides balance; hbal takes 15 s for the last.
+/// Node and instance counts of the clusters that both sides balance. hbal needs 15 s for the last.
 const SMALL: [(usize, usize); 5] = [(8, 40), (10, 50), (12, 70), (14, 60), (20, 150)];
 
-/// Those that only ours can balance, with the most seconds that is to take.
+/// Clusters too large for hbal: node count, instance count and budget in seconds.
 const LARGE: [(usize, usize, f64); 3] =
     [(100, 1000, 5.0), (1000, 20_000, 10.0), (10_000, 200_000, 60.0)];
 
 /// An empty cluster, for both sides to fill; hspace takes 20 s for it.
 const EMPTY: &str = "--simulate=preferred,4,500G,16G,8,12";
 
-/// What one run gave.
+/// The output and cost of one program run.
 struct Run {
     output: String,
     cpu_s: f64,
@@ -55,7 +55,7 @@ fn run_program(program: &Path, words: &[&str]) -> anyhow::Result<Run> {
     })
 }
 
-/// Clusters as files, and who reads them.
+/// A directory for cluster files, and the `gantry` binary that reads them.
 struct Bench {
     dir: TempDir,
     binary: std::path::PathBuf,
@@ -72,7 +72,7 @@ impl Bench {
         run_program(&self.binary, &[&["placement", tool], words].concat())
     }
 
-    /// Moves of both ways to balance beside those of hbal.
+    /// Compares both of our balancing algorithms with hbal.
     fn balance(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut theirs = Vec::new();
         let mut same = Vec::new();
@@ -116,7 +116,7 @@ impl Bench {
         ])
     }
 
-    /// One new instance, and as many as fit.
+    /// Compares allocating one instance with hail, and filling a cluster with hspace.
     fn allocate(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let (n_nodes, n_instances) = if options.quick { (10, 50) } else { (100, 1000) };
         let file = self.cluster(n_nodes, n_instances)?;
@@ -139,7 +139,7 @@ impl Bench {
         Ok(vec![hail.budget(Budget::RatioMax(0.1)), hspace.budget(Budget::RatioMax(0.02))])
     }
 
-    /// Groups of nodes that can be rebooted together; fewer are better.
+    /// Compares reboot groups with hroller. Fewer groups are better.
     fn reboot(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut costs = [Vec::new(), Vec::new()];
         let mut groups = [Vec::new(), Vec::new()];
@@ -166,7 +166,7 @@ impl Bench {
         ])
     }
 
-    /// Clusters that are too large for the peer.
+    /// Measures clusters that are too large for the peer.
     fn large(&self, options: &Options) -> anyhow::Result<Vec<Figure>> {
         let figure = |&(n_nodes, n_instances, max_s): &(usize, usize, f64)| {
             let file = self.cluster(n_nodes, n_instances)?;
@@ -187,7 +187,7 @@ impl Bench {
     }
 }
 
-/// A request for one instance; the cluster comes from a file.
+/// Builds an allocation request for one instance. The cluster comes from a separate file.
 fn request_document() -> Value {
     json!({
         "version": 2,

@@ -1,6 +1,6 @@
-//! Plain quinn as one would use it: mutual TLS, one stream, frames of a length and a record.
+//! The plain quinn baseline: mutual TLS, one stream and length-prefixed records.
 //!
-//! No actors, no envelope, no lanes. Each side has one current-thread runtime.
+//! It has no actors, envelopes or lanes. Each side runs one current-thread runtime.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -28,7 +28,7 @@ const ALPN: &[u8] = b"bench/1";
 const AUTHORITY_FILE: &str = "authority.pem";
 const CLUSTER: ClusterUuid = ClusterUuid(Uuid::from_u128(0xbe_4c));
 const LENGTH_BYTES: usize = 4;
-/// As the link's own.
+/// The chunk size that Gantry's QUIC link uses.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 fn provider() -> Arc<CryptoProvider> {
@@ -74,7 +74,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
             tell.send(endpoint.local_addr()?)?;
             let connection = endpoint.accept().await.context("endpoint closed")?.await?;
             let (send, recv) = connection.accept_bi().await?;
-            // A root future would pay for a poll of the event queue at every wake-up.
+            // Spawned, because a root future would poll the event queue on every wake-up.
             tokio::spawn(answer(send, recv)).await?
         })
     });
@@ -83,7 +83,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Decodes every record and encodes its answer; all that came together goes back together.
+/// Decodes every record and encodes its reply. Replies to one chunk are sent in one write.
 async fn answer(mut send: SendStream, mut recv: RecvStream) -> anyhow::Result<()> {
     let mut input = Vec::new();
     let mut output = Vec::new();
@@ -112,7 +112,7 @@ fn put_frame(output: &mut Vec<u8>, record: &Record) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How many bytes were whole frames.
+/// Calls `visit` for each complete frame and returns the number of bytes consumed.
 fn for_each_frame(
     input: &[u8],
     mut each: impl FnMut(&[u8]) -> anyhow::Result<()>,
@@ -172,7 +172,7 @@ impl QuinnPeer {
         Ok(answer)
     }
 
-    /// Round trips one by one.
+    /// Measures `n` sequential round trips, each in microseconds.
     pub(crate) fn round_trips_us(&mut self, n: usize) -> anyhow::Result<Vec<f64>> {
         self.run(move |mut send, mut recv| async move {
             let mut all = Vec::with_capacity(n);
@@ -190,12 +190,12 @@ impl QuinnPeer {
         })
     }
 
-    /// Many at once.
+    /// Sends `n` requests, with at most `in_flight` outstanding.
     pub(crate) fn pipelined(&mut self, n: usize, in_flight: usize) -> anyhow::Result<Flow> {
         self.flow(n, move |send, recv| pipelined(send, recv, n, in_flight))
     }
 
-    /// Messages without an answer, but for the last one.
+    /// Sends `n` messages. Only the last one gets a reply.
     pub(crate) fn one_way(&mut self, n: usize) -> anyhow::Result<Flow> {
         self.flow(n, move |send, recv| one_way(send, recv, n))
     }
@@ -265,7 +265,7 @@ async fn pipelined(
         window.acquire().await?.forget();
         put_frame(&mut output, &Record::numbered(n_sent as u64))?;
         n_sent += 1;
-        // All that has room goes together.
+        // Batch as many records as the window allows.
         while n_sent < n
             && let Ok(permit) = window.try_acquire()
         {
@@ -297,8 +297,8 @@ async fn one_way(
     Ok(((), send, recv))
 }
 
-/// The near side started the far one itself; that it holds the key it shows is still checked, so
-/// that the handshake and the cipher are those of real use.
+/// Accepts any server certificate, because the client started the server itself. It still verifies
+/// the handshake signature, so that the handshake and the cipher are realistic.
 #[derive(Debug)]
 struct SignatureOnly;
 

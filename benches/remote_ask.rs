@@ -1,7 +1,7 @@
-//! What does a question from an actor in one process to an actor in another cost?
+//! Measures the cost of an `ask` to an actor in another process.
 //!
-//! Over the QUIC link with mutual TLS, beside plain quinn and beside raw UDP, each with a far side
-//! of its own.
+//! It compares the QUIC link, using mutual TLS, with plain quinn and with raw UDP. Each of the
+//! three has its own server process.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -26,15 +26,15 @@ const ROUND_TRIPS: usize = 1_000;
 const PIPELINED: usize = 20_000;
 const IN_FLIGHT: usize = 256;
 const ONE_WAY: usize = 20_000;
-/// Messages without an answer before one with: less than a mailbox holds, so that none is refused.
+/// Messages sent per reply. This is below the mailbox capacity, so that no message is rejected.
 const BURST: usize = 2_000;
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The near node and the far one.
+/// The node numbers of the client and the server.
 const NEAR: u64 = 1;
 const FAR: u64 = 2;
 
-/// About a hundred bytes, of the kinds that our messages are made of.
+/// A message of about 100 bytes, with the field types that real messages use.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     number: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Record {
     payload: Vec<u8>,
 }
 
-/// Bytes as bytes: a list of numbers would cost twice as much.
+/// Serializes a `Vec<u8>` as a byte string. A sequence of numbers would cost twice as much.
 mod as_bytes {
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
 
@@ -63,7 +63,6 @@ impl Record {
         Self { number, wants_answer: true, name, payload: vec![7; 24] }
     }
 
-    /// The same, saying whether it is to be answered.
     pub(crate) fn wanting_answer(self, wants_answer: bool) -> Self {
         Self { wants_answer, ..self }
     }
@@ -72,7 +71,7 @@ impl Record {
         self.wants_answer
     }
 
-    /// The answer.
+    /// Builds the reply to this record.
     pub(crate) fn next(self) -> Self {
         Self { number: self.number + 1, ..self }
     }
@@ -84,7 +83,7 @@ impl Message for Record {
     type Reply = Record;
 }
 
-/// What many messages cost, each.
+/// The average cost per message of a stream of messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flow {
     wall_us: f64,
@@ -132,7 +131,7 @@ pub(crate) fn serve(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An actor that asks, and the far side.
+/// The client actor and the server process that it talks to.
 struct Asker {
     actor: LocalRef<Echo>,
     there: ActorRef<Record>,
@@ -150,7 +149,7 @@ impl Asker {
         Ok(Self { actor, there, _node: node, far })
     }
 
-    /// Runs `work` as a future of the asking actor.
+    /// Runs `work` as a future of the client actor.
     fn run<T: Send + 'static, F>(
         &self,
         work: impl FnOnce(ActorRef<Record>) -> F + Send + 'static,
@@ -162,7 +161,7 @@ impl Asker {
         let there = self.there.clone();
         self.actor.act(move |_, ctx| {
             ctx.spawn_then(work(there), move |_, answer, _| {
-                // The receiver waits for it below.
+                // Cannot fail, because the receiver waits below.
                 let _received = tell.send(answer);
             });
         })?;
@@ -201,8 +200,8 @@ impl Asker {
 
     fn pipelined(&self, n: usize, in_flight: usize) -> anyhow::Result<Flow> {
         self.flow(n, move |there| async move {
-            // Answers come in the order of asks, so the oldest is the next to wait for. The peer
-            // has no task for each of them either.
+            // Replies arrive in request order, so it is enough to wait for the oldest. The quinn
+            // baseline does not spawn a task per request either.
             let mut window = VecDeque::with_capacity(in_flight);
             for number in 0..n as u64 {
                 if window.len() == in_flight
@@ -257,7 +256,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     let quinn_dir = tempfile::tempdir()?;
     let udp = UdpPeer::start()?;
     let mut quinn = QuinnPeer::start(quinn_dir.path())?;
-    // Made by the node itself, so that nobody else can read its keys.
+    // The node creates this directory itself, with permissions that protect its keys.
     let ours = Asker::start(&ours_dir.path().join("nodes"))?;
     let mut p50s = [const { Vec::new() }; 3];
     let [mut our_asks, mut quinn_asks, mut our_tells, mut quinn_tells] =

@@ -1,8 +1,8 @@
-//! How large is a snapshot of 20,000 instances, and does anybody wait while it is made?
+//! Measures the size of a Raft snapshot of 20,000 instances, and whether taking it delays writes.
 //!
-//! The log alone, with one voter on a real disk. Instances are added and removed one after the
-//! other, each a durable entry; a snapshot is made after every few hundred of them, far more often
-//! than a daemon does, so that many changes meet one.
+//! It runs only the store, with one voter on a real disk. An instance is added and removed in turn,
+//! each time with a durable entry. A snapshot is taken every few hundred entries, far more often
+//! than in a daemon, so that many changes overlap with a snapshot.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::daemon_rig::{block_on, place};
 use crate::harness::{Figure, Options, median, percentile};
 
 const INSTANCES: usize = 20_000;
-/// Instances that are added in one entry.
+/// Instances added per log entry.
 const BATCH: usize = 200;
 /// Changes that are measured.
 const CHANGES: usize = 6_000;
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-/// How long each change took.
+/// Returns the latency of each change in milliseconds, and the store's directory.
 async fn changes(
     n: usize,
     n_changes: usize,

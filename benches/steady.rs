@@ -1,9 +1,8 @@
-//! Does the master stay the master at full load, while somebody writes to its disk as fast as the
-//! disk takes it?
+//! Checks that the master stays in office under full job load while its disk is saturated.
 //!
-//! Three daemons that vote, all on one disk. Clients submit jobs without pause at one that does not
-//! lead; a thread writes large blocks beside the logs and flushes each. What counts is the number
-//! of the reign.
+//! Three voters share one disk. Clients continuously submit jobs through a node that is not the
+//! master, while a thread writes and flushes large blocks next to the Raft logs. The master term
+//! must not change.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -23,11 +22,11 @@ use crate::voters_rig::Voters;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 16;
-/// Seconds under load.
+/// The duration of the load.
 const SECONDS: usize = 600;
-/// One write of the thread beside.
+/// The size of each write of the background thread.
 const BLOCK_BYTES: usize = 4 << 20;
-/// Blocks before it begins the file anew: more than what disks keep in their own memory.
+/// Blocks written before the thread rewinds the file. Together they exceed a disk's write cache.
 const BLOCKS_MAX: u64 = 256;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
@@ -48,7 +47,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let after = client.cluster().await?.reign;
         let waits: Vec<f64> =
             acks.iter().map(|ack| (ack.at - ack.begun).as_secs_f64() * 1e3).collect();
-        // Reigns have the number of the entry with which they begin.
+        // A master term is identified by the index of its first log entry.
         let changed = f64::from(u8::from(before != after));
         let alone = |what: &str, unit, value| Figure::alone(what, unit, value);
         Ok(vec![
@@ -63,7 +62,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     })
 }
 
-/// A thread that writes.
+/// A background thread that saturates the disk with writes.
 struct Hog {
     ends: Arc<AtomicBool>,
     thread: JoinHandle<std::io::Result<u64>>,
@@ -78,7 +77,7 @@ impl Hog {
         Ok(Self { ends, thread })
     }
 
-    /// Stops it; how many MiB it has written.
+    /// Stops the thread and returns the number of MiB written.
     fn end(self) -> anyhow::Result<u64> {
         self.ends.store(true, Ordering::Relaxed);
         let written = self.thread.join().map_err(|_| anyhow!("the thread that writes panicked"))?;

@@ -1,4 +1,4 @@
-//! Clients that submit jobs without pause.
+//! Load generators that submit jobs continuously.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::daemon_rig::no_op;
 
-/// Pause where the queue takes no more; some hundred jobs end meanwhile.
+/// The delay after the queue was full. A few hundred jobs finish in this time.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// A submission that was acknowledged.
@@ -25,7 +25,7 @@ pub(crate) struct Ack {
     pub(crate) job: JobId,
 }
 
-/// Several of them at work.
+/// A group of running submitter tasks.
 pub(crate) struct Submitters {
     ends: Arc<AtomicBool>,
     acks: Arc<Mutex<Vec<Ack>>>,
@@ -33,7 +33,7 @@ pub(crate) struct Submitters {
 }
 
 impl Submitters {
-    /// So many, over one connection.
+    /// Starts `n` submitters that share one connection.
     pub(crate) fn start(client: &Client, n: usize) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Mutex::new(Vec::new()));
@@ -42,7 +42,7 @@ impl Submitters {
         Self { ends, acks, tasks }
     }
 
-    /// Stops them; what was acknowledged, in that order.
+    /// Stops the submitters and returns the acknowledgements in the order of their arrival.
     pub(crate) async fn end(self) -> anyhow::Result<Vec<Ack>> {
         self.ends.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -60,7 +60,7 @@ async fn submit(
     while !ends.load(Ordering::Relaxed) {
         let begun = Instant::now();
         let ids = match client.submit(vec![NewJob { ops: vec![no_op()] }]).await {
-            // They submit faster than jobs end: that is as full as the load can be.
+            // Submissions outpace the jobs, so the load is at its maximum.
             Err(error) if error.fault().is_some_and(|f| f.code == FaultCode::QueueFull) => {
                 tokio::time::sleep(QUEUE_FULL_PAUSE).await;
                 continue;
@@ -74,7 +74,7 @@ async fn submit(
     Ok(())
 }
 
-/// The longest time without an acknowledgement that ends after `from`.
+/// Returns the longest gap between acknowledgements, among the gaps that end after `from`.
 pub(crate) fn gap_ms(acks: &[Ack], from: Instant) -> f64 {
     let pairs = acks.windows(2).map(|pair| (pair[0].at, pair[1].at));
     let gaps = pairs.filter(|(_, end)| *end > from).map(|(start, end)| end - start);

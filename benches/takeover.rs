@@ -1,9 +1,8 @@
-//! How long does nobody answer when the master dies, is paused, or hands over, and is anything
-//! acknowledged lost or done twice?
+//! Measures the outage when the master is killed, is paused or hands over.
 //!
-//! Three daemons on real disks that vote. Four clients submit jobs without pause at a daemon that
-//! stays; what is measured is the longest time between two acknowledged submissions. Afterwards
-//! every acknowledged job must have succeeded, and there must be no other.
+//! Three voters run on real disks. Four clients continuously submit jobs through a daemon that
+//! stays up. The outage is the longest time between two acknowledged submissions. Afterwards every
+//! acknowledged job must have succeeded, and no job may have been duplicated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,13 +22,12 @@ use crate::voters_rig::Voters;
 
 const VOTERS: usize = 3;
 const SUBMITTERS: usize = 4;
-/// Load before and after; what comes within it is not counted.
+/// How long the load runs before and after the takeover.
 const LOAD: Duration = Duration::from_millis(700);
-/// A job of a millisecond that has not ended after so long is lost.
+/// A one-millisecond job that has not finished after this time counts as lost.
 const END_WAIT: Duration = Duration::from_secs(60);
-/// Between looks whether all have ended.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// Jobs in one question; a reply with more of them would not fit into a frame.
+/// Jobs per query. A larger reply would not fit into a frame.
 const JOBS_ASKED: usize = 500;
 
 /// What happens to the master.
@@ -135,7 +133,7 @@ async fn all_jobs(client: &Client) -> anyhow::Result<BTreeSet<JobId>> {
     Ok(ids.collect())
 }
 
-/// How many have not ended with success, although there was time.
+/// Waits for `jobs` to succeed and returns how many have not succeeded by the timeout.
 async fn not_successful(client: &Client, jobs: &BTreeSet<JobId>) -> anyhow::Result<usize> {
     let until = Instant::now() + END_WAIT;
     let all: Vec<JobId> = jobs.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! Jobs by the clock.
+//! Helpers that run jobs and time them.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use gantry_model::ids::JobId;
 use gantry_model::opcodes::{JobStatus, NewJob, OpRequest};
 use tokio::time::Instant;
 
-/// One job of a batch is looked at for so long before its state is believed.
+/// How long one watch request waits for a change of a job.
 const WATCH_WAIT: Duration = Duration::from_secs(30);
-/// Jobs in one message; a reply with more of them would not fit into a frame.
+/// Jobs per query. A larger reply would not fit into a frame.
 const JOBS_ASKED: usize = 500;
 
-/// Submits one job and waits for its success; milliseconds from submit to done.
+/// Runs one job and returns the milliseconds from submission to success.
 pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result<f64> {
     let start = Instant::now();
     let ids = client.submit(vec![NewJob { ops: vec![op] }]).await?;
@@ -31,7 +31,7 @@ pub(crate) async fn one_job_ms(client: &Client, op: OpRequest) -> anyhow::Result
     bail!("job {id:?} has no end")
 }
 
-/// Submits all in one message and waits until all have succeeded.
+/// Submits one job per opcode in a single request. Returns the milliseconds until all succeeded.
 pub(crate) async fn many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow::Result<f64> {
     let start = Instant::now();
     let jobs = ops.into_iter().map(|op| NewJob { ops: vec![op] }).collect();
@@ -39,7 +39,7 @@ pub(crate) async fn many_jobs_ms(client: &Client, ops: Vec<OpRequest>) -> anyhow
     for answer in client.submit(jobs).await? {
         ids.push(answer.map_err(|fault| anyhow::anyhow!("a job was refused: {fault:?}"))?);
     }
-    // The last submitted ends about last; those that end later are waited for in turn.
+    // The last job submitted usually finishes last. Repeat with any that are still running.
     while let Some(id) = ids.last() {
         let mut watch = client.watch(*id);
         while watch.next(WATCH_WAIT).await?.is_some() {}

@@ -1,4 +1,4 @@
-//! The floor of everything remote: an echo over UDP with blocking sockets.
+//! The raw UDP baseline: an echo over blocking sockets, the lower bound for any remote call.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use crate::child::{Served, tell_parent, wait_for_parent};
 use crate::harness::us_of;
 
-/// On loopback nothing is lost; a lost packet would mean that the far side has died.
+/// Loopback does not lose packets, so a timeout means that the server has died.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 const BYTES: usize = 128;
@@ -42,7 +42,7 @@ impl UdpPeer {
         Ok(Self { socket, _far: far })
     }
 
-    /// Round trips one by one.
+    /// Measures `n` sequential round trips, each in microseconds.
     pub(crate) fn round_trips_us(&self, n: usize) -> anyhow::Result<Vec<f64>> {
         let mut buffer = [0; BYTES];
         let mut all = Vec::with_capacity(n);

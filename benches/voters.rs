@@ -1,8 +1,8 @@
-//! What does each more voter cost a job, and what do jobs that other voters carry out?
+//! Measures how the number of voters, and running jobs on other voters, affect job performance.
 //!
-//! Clusters of one, three and five daemons that vote, all on one disk and on the same two cores: on
-//! machines of their own they would wait for the slowest disk of a majority, and here they also
-//! wait for each other. They take turns, and the one that is alone is the peer.
+//! Clusters of one, three and five voters share one disk and the same two cores. On separate
+//! machines the voters would only wait for the slowest disk of a majority; here they also wait for
+//! each other. The clusters take turns, and the single-voter cluster is the baseline.
 
 use gantry_model::config::JobPlacement;
 use gantry_model::opcodes::{ClusterSetParams, OpCode};
@@ -12,14 +12,14 @@ use crate::harness::{Figure, Options, median};
 use crate::timed_jobs::{many_jobs_ms, one_job_ms};
 use crate::voters_rig::Voters;
 
-/// How many vote, and who carries jobs out.
+/// The number of voters, and where jobs run.
 const CLUSTERS: [(usize, JobPlacement); 4] = [
     (1, JobPlacement::Master),
     (3, JobPlacement::Master),
     (3, JobPlacement::Spread),
     (5, JobPlacement::Master),
 ];
-/// Jobs one after the other in a pass.
+/// Sequential jobs per pass.
 const GROUP: usize = 20;
 const AT_ONCE: usize = 1_000;
 

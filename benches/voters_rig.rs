@@ -1,4 +1,4 @@
-//! Several daemons that vote: the `gantry` binary beside the harness, on a real disk, on loopback.
+//! A fixture that runs a cluster of voters: real `gantry` daemons on a real disk, on loopback.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,8 @@ use crate::child::command;
 use crate::daemon_rig::{free_address, gantry, place};
 use crate::harness::read;
 
-/// A daemon on a slow disk starts within this, and the log is with all within this; else something
-/// is wrong.
+/// Time for a daemon to start, or for all members to become voters, even on a slow disk.
 const START_WAIT: Duration = Duration::from_secs(60);
-/// Between looks for a daemon that starts.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 struct Member {
@@ -30,16 +28,16 @@ struct Member {
     daemon: Option<Child>,
 }
 
-/// The cluster; its daemons end with this value. Members are counted from 0.
+/// A running cluster, whose daemons are killed on drop. Members are numbered from 0.
 pub(crate) struct Voters {
     members: Vec<Member>,
     binary: PathBuf,
-    /// Last: it is removed when the daemons have ended.
+    /// Declared last, so that the directory is removed after the daemons have exited.
     dir: TempDir,
 }
 
 impl Voters {
-    /// Makes a cluster in which so many vote.
+    /// Starts a cluster of `n` voters.
     pub(crate) async fn start(n: usize) -> anyhow::Result<Self> {
         let mut rig = Self { members: Vec::new(), binary: gantry()?, dir: place()? };
         for number in 0..n {
@@ -54,12 +52,12 @@ impl Voters {
         Ok(rig)
     }
 
-    /// On the disk that the daemons write to.
+    /// Returns the directory that holds the state of all members.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// What all daemons have used of the processors.
+    /// Returns the total CPU time of all daemons.
     pub(crate) fn cpu_us(&self) -> anyhow::Result<f64> {
         let daemons = self.members.iter().filter_map(|member| member.daemon.as_ref());
         daemons.map(|daemon| crate::child::cpu_us(daemon.id())).sum()
@@ -86,7 +84,7 @@ impl Voters {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Makes the state of a member: a cluster, or one more node of it.
+    /// Creates a member's state: member 0 initializes the cluster, and the others join it.
     fn make(&self, number: usize) -> anyhow::Result<()> {
         let Member { name, address, .. } = &self.members[number];
         if number == 0 {
@@ -109,7 +107,7 @@ impl Voters {
     pub(crate) async fn restart(&mut self, number: usize) -> anyhow::Result<()> {
         let log = self.dir.path().join(format!("{number}.log"));
         let member = &mut self.members[number];
-        // Of a daemon that was killed.
+        // A killed daemon leaves its endpoint file behind.
         let endpoint = member.state.join(gantry_client::ENDPOINT_FILE);
         if endpoint.exists() {
             std::fs::remove_file(&endpoint)?;
@@ -134,14 +132,14 @@ impl Voters {
         self.client_at(number).await.map(drop)
     }
 
-    /// A client that asks this member, with the operator's certificate.
+    /// Connects to a member with the operator's certificate.
     pub(crate) async fn client_at(&self, number: usize) -> anyhow::Result<Client> {
         let address = &self.members[number].address;
         let config = ClientConfig::discover(&self.members[0].state, Some(address)).await?;
         Client::connect(config).await.context("connect to the daemon")
     }
 
-    /// Which member leads.
+    /// Returns the number of the member that is the master.
     pub(crate) async fn master(&self, client: &Client) -> anyhow::Result<usize> {
         let name = client.cluster().await?.master.name.to_string();
         let found = self.members.iter().position(|member| member.name == name);
@@ -152,12 +150,12 @@ impl Voters {
         &self.members[number].name
     }
 
-    /// Some member but this one.
+    /// Returns the member after `number`, wrapping around.
     pub(crate) fn another(&self, than: usize) -> usize {
         (than + 1) % self.members.len()
     }
 
-    /// Waits until everybody votes.
+    /// Waits until all members are voters.
     pub(crate) async fn until_all_vote(&self, client: &Client) -> anyhow::Result<()> {
         let until = Instant::now() + START_WAIT;
         while client.cluster().await?.holders.voters.len() != self.members.len() {
@@ -175,7 +173,7 @@ impl Voters {
         Ok(kill(Pid::from_raw(i32::try_from(daemon.id())?), signal)?)
     }
 
-    /// Kills the daemon of a member without a word.
+    /// Kills the daemon of a member with `SIGKILL`.
     pub(crate) fn kill(&mut self, number: usize) -> anyhow::Result<()> {
         let mut daemon = self.members[number].daemon.take().context("it has no daemon")?;
         daemon.kill()?;
